@@ -85,7 +85,10 @@ impl Node {
             let listening = listen(&service, *address, options.tls.as_ref()).await;
             serving.push(listening.with_context(|| format!("listening on {address}"))?);
         }
-        for peer in options.peers {
+        let mut peers = options.peers;
+        // This member comes first, because every link announces its URLs.
+        peers.sort_by_key(|peer| peer.id != options.id);
+        for peer in peers {
             links.add(peer, true);
         }
         let timeouts = Timeouts::new(options.heartbeat, options.election);

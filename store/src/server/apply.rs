@@ -19,6 +19,9 @@ use crate::mvcc::WriteTxn;
 use crate::replication::{Applied, Committed, ConfChange, Machine};
 use crate::request::{AuthListOf, Body, Request};
 
+/// Holds the index of the last configuration change in the database.
+const LAST_CHANGE_KEY: &[u8] = b"last_change";
+
 pub(super) struct Applier {
     server: Arc<Server>,
     /// Whether a snapshot may have changed the membership since the transport was last updated.
@@ -314,10 +317,18 @@ impl Server {
 
     fn apply_change(&self, at: EntryId, change: &ConfChange) -> Applied {
         let removes_self = matches!(change, ConfChange::Remove { id, .. } if *id == self.id);
+        // The membership may be ahead of the consistent index (#14685). A change that it already contains keeps the
+        // outcome that it had against the membership at its own index.
+        let last_change = self.backend.get(Bucket::Cluster, LAST_CHANGE_KEY);
+        let last_change = last_change.and_then(|bytes| bytes.try_into().ok());
+        if at.index <= last_change.map_or(0, u64::from_be_bytes) {
+            drop(self.batch(at));
+        }
         let (result, context) = if at.index > self.position.index() {
             self.members.discard_assumed();
             let result = self.members.check(change);
             let mut batch = self.batch(at);
+            batch.put(Bucket::Cluster, LAST_CHANGE_KEY, &at.index.to_be_bytes());
             match result {
                 Ok(()) => match change {
                     // Planted promotion-lost: the correct code persists a promotion like any other change.

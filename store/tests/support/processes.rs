@@ -111,6 +111,16 @@ impl Cluster {
     }
 
     pub(crate) fn run(&mut self, at: usize, state: &str, more: &[&str]) {
+        self.run_with_failpoints(at, state, more, "");
+    }
+
+    pub(crate) fn run_with_failpoints(
+        &mut self,
+        at: usize,
+        state: &str,
+        more: &[&str],
+        failpoints: &str,
+    ) {
         let peers = self.members.iter().map(|member| &member.config);
         let member = &self.members[at];
         let data_dir = self.dir.path().join(&member.config.name);
@@ -125,6 +135,7 @@ impl Cluster {
             ])
             .args(&self.flags)
             .args(more)
+            .env("GOFAIL_FAILPOINTS", failpoints)
             .env("GOFAIL_HTTP", format!("127.0.0.1:{}", member.gofail.port()));
         self.members[at].child = Some(MemberProcess::spawn(&mut command, self.log_path(at)));
     }

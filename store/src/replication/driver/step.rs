@@ -49,7 +49,8 @@ impl Driver {
                 .raft
                 .snap()
                 .is_none_or(|pending| pending.get_metadata().index != index)
-            && index <= self.raft.raft.raft_log.applied()
+            // Raft counts a snapshot as applied while the apply thread still needs its file.
+            && index <= self.shared.status.borrow().applied
             && let Err(error) = self.snapshots.release(index)
         {
             crate::warning!("failed to remove an unneeded snapshot", "error": error.to_string());

@@ -2,6 +2,9 @@
 //!
 //! Each member keeps one stream open to each peer, trying the peer's URLs in turn. A broken or silent
 //! stream is redialled. Messages that cannot be sent immediately are dropped, which raft tolerates.
+//!
+//! A member that is behind may not know its leader: it crashed while joining, or missed the leader's addition. It can
+//! only catch up by responding, so a stream carries its sender's URLs, like etcd's `X-PeerURLs`.
 
 mod link;
 mod serve;
@@ -33,6 +36,7 @@ const BACK_OFF: Duration = Duration::from_millis(100);
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay before closing the link to a removed member, which may not know of its removal yet.
 const REMOVED_AFTER: Duration = Duration::from_secs(1);
+const URL_HEADER: &str = "x-peer-url";
 const WINDOW: u32 = 4 * 1024 * 1024;
 
 #[derive(Clone)]
@@ -50,6 +54,9 @@ struct Inner {
 #[derive(Default)]
 struct Peers {
     links: BTreeMap<u64, Link>,
+    /// The peers that are known only from their own streams, and not yet from the membership.
+    introduced: BTreeSet<u64>,
+    own_urls: Vec<String>,
     removed: BTreeSet<u64>,
     closed: bool,
 }
@@ -79,9 +86,14 @@ impl Links {
     /// Adds a link to a peer. A known peer keeps its URLs unless `replace` is set.
     pub(super) fn add(&self, peer: Peer, replace: bool) {
         let mut peers = self.peers();
-        if peer.id == self.0.own || peers.closed {
+        if peer.id == self.0.own {
+            if replace || peers.own_urls.is_empty() {
+                peers.own_urls = peer.urls;
+            }
             return;
         }
+        peers.removed.remove(&peer.id);
+        peers.introduced.remove(&peer.id);
         let known = peers
             .links
             .get(&peer.id)
@@ -89,7 +101,33 @@ impl Links {
         if known == Some(true) || known == Some(false) && !replace {
             return;
         }
-        peers.removed.remove(&peer.id);
+        self.connect(&mut peers, peer);
+    }
+
+    /// Adds a link to the sender of a request, if it is unknown.
+    fn introduce<T>(&self, id: u64, request: &Request<T>) {
+        let headers = request.metadata().get_all(URL_HEADER);
+        let urls = headers.iter().filter_map(|url| url.to_str().ok());
+        let urls: Vec<_> = urls.map(str::to_owned).collect();
+        let mut peers = self.peers();
+        let is_known = peers.links.contains_key(&id) || peers.removed.contains(&id);
+        if !is_known && id != self.0.own && !urls.is_empty() {
+            peers.introduced.insert(id);
+            self.connect(
+                &mut peers,
+                Peer {
+                    id,
+                    urls,
+                    learner: false,
+                },
+            );
+        }
+    }
+
+    fn connect(&self, peers: &mut Peers, peer: Peer) {
+        if peers.closed {
+            return;
+        }
         let id = peer.id;
         crate::info!("added remote peer", "remote-peer-id": format!("{id:x}"), "remote-peer-urls": peer.urls);
         let link = Link::new(self, peer);
@@ -100,7 +138,9 @@ impl Links {
         let gone: Vec<_> = {
             let peers = self.peers();
             let ids = peers.links.keys().copied();
-            ids.filter(|id| all.iter().all(|peer| peer.id != *id))
+            // An introduced peer may have been added after the snapshot that `all` comes from.
+            ids.filter(|id| !peers.introduced.contains(id))
+                .filter(|id| all.iter().all(|peer| peer.id != *id))
                 .collect()
         };
         for id in gone {
@@ -182,7 +222,7 @@ impl Links {
         Err(failed)
     }
 
-    /// Builds a request with the cluster ID and the sender's ID in its metadata.
+    /// Builds a request with the cluster ID and the sender's ID and URLs in its metadata.
     fn request<T>(&self, body: T) -> Request<T> {
         let mut request = Request::new(body);
         let metadata = request.metadata_mut();
@@ -196,6 +236,9 @@ impl Links {
                     .parse()
                     .expect("hexadecimal digits are ASCII"),
             );
+        }
+        for url in self.peers().own_urls.iter().flat_map(|url| url.parse()) {
+            metadata.append(URL_HEADER, url);
         }
         request
     }

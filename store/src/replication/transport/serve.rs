@@ -106,7 +106,8 @@ impl PeerService for Service {
         &self,
         request: Request<Streaming<Frame>>,
     ) -> Result<Response<Self::StreamStream>, Status> {
-        self.links.admit(&request)?;
+        let from = self.links.admit(&request)?;
+        self.links.introduce(from, &request);
         let (end, responses) = mpsc::channel(1);
         let service = self.clone();
         tokio::spawn(async move {

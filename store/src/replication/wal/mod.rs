@@ -124,14 +124,15 @@ impl Wal {
             self.next = last.index + 1;
         }
         let mut frame = Frame::default();
+        // The entries follow the snapshot, and would be read as a gap before it.
+        if let Some(meta) = batch.meta {
+            frame.meta(meta)?;
+        }
         for entry in batch.entries {
             frame.entry(entry)?;
         }
         if let Some(hard_state) = batch.hard_state {
             frame.hard_state(hard_state)?;
-        }
-        if let Some(meta) = batch.meta {
-            frame.meta(meta)?;
         }
         let bytes = frame.finish();
         self.file.write_all(&bytes)?;

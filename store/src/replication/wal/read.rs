@@ -110,12 +110,10 @@ impl Replay {
             Record::SnapshotMeta(meta) => {
                 let newest = self.snapshots.last().map_or(0, |last| last.index);
                 if meta.index > newest {
-                    // A peer's snapshot is ahead of all entries; a local snapshot lies among them.
-                    if self
-                        .entries
-                        .last()
-                        .is_none_or(|last| last.index < meta.index)
-                    {
+                    // A peer's snapshot that conflicts with the log replaces all of it.
+                    let conflicts =
+                        |entry: &Entry| entry.index == meta.index && entry.term != meta.term;
+                    if self.entries.iter().any(conflicts) {
                         self.entries.clear();
                     }
                     self.entries.retain(|entry| entry.index > meta.index);

@@ -201,3 +201,30 @@ fn purging_keeps_the_entries_after_the_last_snapshot() {
     fs::remove_file(oldest).unwrap();
     assert!(read(dir.path()).is_err());
 }
+
+#[test]
+fn entries_that_arrive_with_a_snapshot_are_read_back() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut wal = Wal::create(dir.path(), IDENTITY, &[], &HardState::default()).unwrap();
+    let batch = Batch {
+        entries: &[entry(8, 1)],
+        hard_state: Some(&state(1, 7)),
+        meta: Some(&meta(7)),
+    };
+    wal.append(&batch).unwrap();
+    assert_eq!(indexes(&read(dir.path()).unwrap().unwrap()), [(8, 1)]);
+}
+
+#[test]
+fn snapshot_of_a_later_term_discards_the_conflicting_entries_after_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let entries = [entry(1, 1), entry(2, 1), entry(3, 1)];
+    let mut wal = Wal::create(dir.path(), IDENTITY, &entries, &state(1, 1)).unwrap();
+    let batch = Batch {
+        entries: &[],
+        hard_state: Some(&state(2, 2)),
+        meta: Some(&SnapshotMeta { term: 2, ..meta(2) }),
+    };
+    wal.append(&batch).unwrap();
+    assert_eq!(indexes(&read(dir.path()).unwrap().unwrap()), []);
+}

@@ -7,7 +7,11 @@ use api::pb::etcdserverpb as pb;
 use nix::sys::signal::Signal;
 use tonic::Code;
 
-async fn add(cluster: &Cluster, new: usize, learner: bool) -> Result<u64, tonic::Status> {
+pub(super) async fn add(
+    cluster: &Cluster,
+    new: usize,
+    learner: bool,
+) -> Result<u64, tonic::Status> {
     let request = pb::MemberAddRequest {
         peer_urls: vec![cluster.members[new].peer_url()],
         is_learner: learner,

@@ -3,5 +3,6 @@
 mod auth;
 mod bugs;
 mod changes;
+mod crashes;
 mod requests;
 mod watches;
