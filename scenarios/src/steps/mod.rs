@@ -301,7 +301,8 @@ impl Action {
     }
 
     /// Whether any voter can receive this action's requests, so that a step's `via` can choose it.
-    pub(crate) fn takes_via(&self) -> bool {
+    #[doc(hidden)]
+    pub fn takes_via(&self) -> bool {
         matches!(
             self,
             Self::MemberAdd { .. }

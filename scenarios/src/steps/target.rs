@@ -38,6 +38,16 @@ impl fmt::Display for Target {
 }
 
 impl Target {
+    /// Whether this is a single member or service to which other steps can refer.
+    #[doc(hidden)]
+    pub fn is_named(&self) -> bool {
+        match self {
+            // A role without `as` is bound to "@STEP".
+            Self::Leader(name) | Self::Follower(name) => !name.starts_with('@'),
+            _ => !self.is_several(),
+        }
+    }
+
     pub(crate) fn is_several(&self) -> bool {
         matches!(self, Self::All | Self::AllBut(_) | Self::AllButBound(_))
     }

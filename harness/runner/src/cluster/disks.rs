@@ -105,7 +105,7 @@ impl Cluster {
 
     /// Fails if the member has served requests without using its simulated disk.
     pub(crate) async fn check_disk_is_used(&self, name: &str) -> anyhow::Result<()> {
-        if self.of(name, |member| member.has_served).await != Some(true) {
+        if self.of(name, |member| member.lifecycle.has_served()).await != Some(true) {
             return Ok(());
         }
         let stats = self.disks()?.of(name).await?.stats().await?;
@@ -251,7 +251,7 @@ impl Cluster {
     pub(crate) async fn slow_fsyncs(&self) -> Vec<(String, RuleId)> {
         let mut faults = Vec::new();
         for (name, member) in &*self.inner.members.lock().await {
-            if member.life != Life::Removed {
+            if member.life() != Life::Removed {
                 faults.extend(
                     member
                         .slow_fsyncs

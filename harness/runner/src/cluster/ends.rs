@@ -15,6 +15,7 @@ use tokio::sync::{Mutex as AsyncMutex, watch};
 
 use super::damage::{self, Damage, Damages};
 use super::delays::ActiveDelays;
+use super::lifecycle::{Disruptions, Join};
 use super::{LogTail, exhaustion, logs};
 
 /// How long a process may take to exit after it was killed. The next constant is the limit after an I/O error.
@@ -101,6 +102,9 @@ pub(super) struct WatchedProcess {
     pub(super) process: Handle,
     pub(super) tracers: Arc<Tracers>,
     pub(super) damages: Damages,
+    pub(super) disruptions: Disruptions,
+    /// Set if the member had yet to join the cluster when the process started.
+    pub(super) join: Option<Join>,
     pub(super) log: PathBuf,
     /// The byte offset in the log at which the process's output starts.
     pub(super) log_from: u64,
@@ -327,12 +331,17 @@ impl InjectedFaults {
             member,
             process,
             tracers,
+            disruptions,
+            join,
             log: path,
             log_from: from,
             ..
         } = watched;
         if tracers.forget(&process).await {
             self.record(How::Untraced, Cause::TRACER_EXIT);
+        }
+        if join.is_some_and(|join| !join.is_disturbed(&disruptions)) {
+            self.forget(How::Unheard);
         }
         let triggered = self.triggered().await;
         let mut end = ProcessEvent {
@@ -360,6 +369,9 @@ impl InjectedFaults {
             .map(|fault| fault.cause)
             .collect();
         end.planned = end.excuse().is_some() && !end.is_failed_join();
+        if let Some(cause) = end.excuse() {
+            disruptions.note(cause.at);
+        }
         if end.may_be_machine_problem()
             && let Some((problem, evidence)) = exhaustion::find_problem(&path, from)
         {

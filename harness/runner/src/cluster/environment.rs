@@ -12,7 +12,8 @@ use futures_util::future::join_all;
 use scenarios::plan::Plan;
 use tokio::net::TcpListener;
 
-use super::member::{Control, Life, Member};
+use super::lifecycle::{Lifecycle, State};
+use super::member::{Control, Member};
 use super::remote::RemoteState;
 use super::{Cluster, Program};
 use crate::system::console::errln;
@@ -147,7 +148,9 @@ impl Environment {
             let found =
                 found.ok_or_else(|| usage(format!("--endpoints has no address for {name}")))?;
             gateway.serve(index, TcpListener::bind(local_address).await?);
-            (member.control, member.life, member.id) = (Control::External, Life::Up, found.id);
+            member.control = Control::External;
+            member.lifecycle = Lifecycle::new(State::Serving);
+            member.id = found.id;
             member.program.version.clone_from(&found.version);
         }
         if let Some(remote) = self

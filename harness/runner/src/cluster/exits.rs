@@ -110,8 +110,8 @@ impl Cluster {
                 latest.clone(),
                 process,
                 member.log(),
-                member.life,
-                member.has_served,
+                member.life(),
+                member.lifecycle.has_served(),
             ))
         };
         let ((log_from, injected), process, log, life, has_served) =
@@ -145,11 +145,12 @@ impl Cluster {
         exit.unexpected(&self.inner.options.plan.flags_of(name))
     }
 
-    /// Describes the member's exit if the plan explains it. Returns `None` while it is running.
+    /// Describes the member's exit if the plan explains it. Returns `None` while it is running or its join is retried.
     pub(crate) async fn planned_exit(&self, name: &str) -> Option<String> {
         let exit = self.latest_exit(name).await?;
         let cause = exit.event.excuse()?;
         Some(match cause.how {
+            How::Unheard => return None,
             How::Killed | How::Stopped | How::Untraced => {
                 format!("{name} was stopped by {:?}", cause.by)
             }
@@ -186,7 +187,9 @@ impl Cluster {
     }
 
     fn fail_with(&self, exit: Option<&MemberExit>) -> anyhow::Result<()> {
+        // A member whose join failed is started again.
         let error = exit
+            .filter(|exit| !exit.event.is_failed_join())
             .and_then(|exit| exit.to_error(&self.inner.options.plan.flags_of(&exit.event.member)));
         error.map_or(Ok(()), Err)
     }

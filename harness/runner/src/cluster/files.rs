@@ -17,7 +17,7 @@ use tokio::task::spawn_blocking;
 
 use super::damage::{self, DATABASE, Extent, Recovery};
 use super::database::hash_content;
-use super::member::Member;
+use super::member::{Lineage, Member};
 use super::{Cluster, find, find_mut};
 
 /// The size of the block that [`Damage::Zero`] overwrites.
@@ -103,7 +103,7 @@ impl Cluster {
         let has_original = |member: &Member| {
             let original = member.alterations.original.as_ref();
             original
-                .is_some_and(|original| is_altered || member.is_restored || !original.is_outdated)
+                .is_some_and(|original| is_altered || member.is_restored() || !original.is_outdated)
         };
         let has_original = self.of(name, has_original).await == Some(true);
         let original = if has_original {
@@ -203,7 +203,7 @@ impl Cluster {
         let (original, data) = {
             let mut members = self.inner.members.lock().await;
             let member = find_mut(&mut members, name)?;
-            member.is_restored = false;
+            member.lineage = Lineage::Original;
             (member.alterations.original.take(), member.data_dir())
         };
         let Some(original) = original else {

@@ -153,7 +153,9 @@ impl Cluster {
                 ends.contains(&Some(member)) && ends.iter().all(Option::is_some) == is_identified
             })
         };
-        let served = self.names_where(|member| member.has_served).await;
+        let served = self
+            .names_where(|member| member.lifecycle.has_served())
+            .await;
         for link in links {
             let ends = || link.from.iter().chain(&link.to);
             if !ends().all(|end| served.contains(end)) {

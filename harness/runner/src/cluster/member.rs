@@ -15,6 +15,7 @@ use super::Program;
 use super::defects::LeftFiles;
 use super::ends::{InjectedDiskFault, InjectedFaults};
 use super::files::Alterations;
+use super::lifecycle::{Launch, Lifecycle, State};
 use super::listeners::ExtraListener;
 use super::logs::LogPosition;
 use super::remote::RemoteState;
@@ -30,6 +31,16 @@ pub enum Life {
     Down,
     /// The member has permanently left the cluster.
     Removed,
+}
+
+/// The cluster to which a member's data belongs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Lineage {
+    Original,
+    /// The cluster that was restored from a backup.
+    Restored,
+    /// The same, but with the ID of the original cluster.
+    RestoredWithOldId,
 }
 
 /// How a member's process is controlled.
@@ -63,7 +74,7 @@ pub(super) struct Member {
     pub(super) program: Program,
     pub(super) id: u64,
     pub(super) learner: bool,
-    pub(super) life: Life,
+    pub(super) lifecycle: Lifecycle,
     pub(super) paused: bool,
     pub(super) cut: bool,
     /// Whether link faults other than `cut` separate the member from the majority.
@@ -76,13 +87,8 @@ pub(super) struct Member {
     pub(super) damaged: bool,
     /// Whether an injected fault may have torn one of the member's disk writes.
     pub(super) cut_short: bool,
-    pub(super) has_served: bool,
-    /// Whether the member's current process has missed a time limit, and has not served since.
-    pub(super) is_hung: bool,
     /// The active `slow_fsync` faults of the member's disk, with their delays.
     pub(super) slow_fsyncs: Vec<(RuleId, Duration)>,
-    /// Whether the member is joining while some peers have not applied its MemberAdd yet.
-    pub(super) unknown_to_some: bool,
     /// The member's processes in the open segment, each with the byte offset at which its output starts in the log.
     pub(super) processes: Vec<(u64, Arc<InjectedFaults>)>,
     /// How far the log has been searched for fatal lines.
@@ -90,13 +96,9 @@ pub(super) struct Member {
     pub(super) retention: Retention,
     /// The value of `--initial-cluster`, which is reused for restarts.
     pub(super) initial_cluster: String,
+    /// Whether `--initial-cluster-state` is `existing`.
     pub(super) existing: bool,
-    /// Whether the member belongs to the cluster that was restored from a backup.
-    pub(super) is_restored: bool,
-    /// Whether that restore gave the member the old cluster's ID.
-    pub(super) keeps_cluster_id: bool,
-    /// Whether the member exists only so that faults can be set up before it is added.
-    pub(super) is_awaited: bool,
+    pub(super) lineage: Lineage,
     pub(super) alterations: Alterations,
     /// The faults to arm before the member's next process runs.
     pub(super) armed_at_start: Vec<PendingArm>,
@@ -112,6 +114,8 @@ pub(super) struct Running {
     pub(super) log_from: u64,
     pub(super) injected: Arc<InjectedFaults>,
     pub(super) files: Arc<LeftFiles>,
+    /// Whether the process has missed a time limit, and has not served since.
+    pub(super) is_hung: bool,
 }
 
 impl Running {
@@ -135,7 +139,25 @@ impl Running {
 
 impl Member {
     pub(super) fn is_present(&self) -> bool {
-        self.life != Life::Removed && !self.is_awaited && !self.is_service()
+        !matches!(self.lifecycle.state(), State::Planned | State::Removed) && !self.is_service()
+    }
+
+    pub(super) fn life(&self) -> Life {
+        self.lifecycle.life()
+    }
+
+    pub(super) fn launch(&mut self, name: &str) -> anyhow::Result<Launch> {
+        self.lifecycle.launch(name, self.is_running())
+    }
+
+    pub(super) fn is_restored(&self) -> bool {
+        self.lineage != Lineage::Original
+    }
+
+    pub(super) fn set_hung(&mut self, is_hung: bool) {
+        if let Some(running) = &mut self.running {
+            running.is_hung = is_hung;
+        }
     }
 
     pub(super) fn is_service(&self) -> bool {
@@ -178,10 +200,14 @@ impl Member {
                 |cause: &Cause| matches!(cause.how, How::Removed | How::StartedAfterRemoval);
             !exit.is_termination_request() && exit.causes.iter().any(is_removal)
         });
-        if self.life == Life::Removed || has_left {
+        if self.lifecycle.is_leaving() {
+            injected.record(How::Removed, FaultAction::MemberRemove.name());
+        }
+        if self.life() == Life::Removed || has_left || self.lifecycle.is_leaving() {
             injected.record(How::StartedAfterRemoval, FaultAction::MemberRemove.name());
         }
-        if self.unknown_to_some {
+        // This is withdrawn at the exit, unless the join has been disturbed by then.
+        if self.lifecycle.join().is_some() {
             injected.record(How::Unheard, "member_add");
         }
     }

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use anyhow::{anyhow, bail};
+use anyhow::anyhow;
 use checker::history::{How, MemberInfo, ObservationRecord};
 
-use super::member::{Control, Life, Member};
+use super::lifecycle::{Lifecycle, State};
+use super::member::{Control, Life, Lineage, Member};
 use super::{Cluster, MEMBERS_DIR, add_proxy, assign_namespace, find, find_mut, new_member};
 use crate::cluster::sparse::make_sparse;
 
@@ -90,16 +91,17 @@ impl Cluster {
             let is_restored = members
                 .values()
                 .filter(|other| other.is_present())
-                .all(|other| other.is_restored);
+                .all(Member::is_restored);
             let member = find_mut(&mut members, name)?;
-            member.is_restored = is_restored;
-            if !member.is_awaited {
-                bail!("the member name {name} has already been used");
+            let now = self.inner.recorder.clock().now();
+            member.lifecycle.request_addition(name, now)?;
+            if is_restored {
+                member.lineage = Lineage::Restored;
             }
             if let Some(program) = program {
                 member.program = program;
             }
-            (member.is_awaited, member.learner) = (false, learner);
+            member.learner = learner;
             member.peer_url(self.inner.tls.is_some())
         };
         self.mark_cut().await?;
@@ -120,9 +122,8 @@ impl Cluster {
                 .map_err(|_| anyhow!("ports are poisoned"))?;
             new_member(&self.inner.options, MEMBERS_DIR, name, &mut ports)?
         };
-        member.is_awaited = true;
         member.existing = true;
-        member.life = Life::Down;
+        member.lifecycle = Lifecycle::new(State::Planned);
         if let Some(proxies) = &self.inner.proxies {
             add_proxy(proxies, name, &member).await?;
         }
@@ -146,18 +147,13 @@ impl Cluster {
         unknown_to_some: bool,
     ) -> anyhow::Result<()> {
         let has_link_fault = self.has_link_fault(&name.to_owned()).await;
+        self.set_peers(name, listed).await?;
         {
             let mut members = self.inner.members.lock().await;
             let member = find_mut(&mut members, name)?;
-            member.unknown_to_some = unknown_to_some || has_link_fault;
-            let entries = listed.iter().flat_map(|m| {
-                let own = m.peer_urls.iter().any(|peer| peer == url);
-                let label = if own { name.to_owned() } else { m.name.clone() };
-                m.peer_urls
-                    .iter()
-                    .map(move |peer| format!("{label}={peer}"))
-            });
-            member.initial_cluster = entries.collect::<Vec<_>>().join(",");
+            member
+                .lifecycle
+                .confirm_addition(unknown_to_some || has_link_fault);
             member.id = listed
                 .iter()
                 .find(|m| m.peer_urls.iter().any(|peer| peer == url))
@@ -167,9 +163,31 @@ impl Cluster {
         self.record_membership().await
     }
 
+    /// Sets the `--initial-cluster` of a joining member, which must equal its peers' member list.
+    pub(crate) async fn set_peers(
+        &self,
+        name: &str,
+        listed: &[checker::history::Member],
+    ) -> anyhow::Result<()> {
+        let mut members = self.inner.members.lock().await;
+        let mut entries = Vec::new();
+        for peer in listed {
+            // The list has no name for a member that has never served.
+            let own = members.iter().find(|(_, member)| {
+                let url = member.peer_url(self.inner.tls.is_some());
+                peer.peer_urls.contains(&url)
+            });
+            let label = own.map_or(&peer.name, |(name, _)| name);
+            entries.extend(peer.peer_urls.iter().map(|url| format!("{label}={url}")));
+        }
+        find_mut(&mut members, name)?.initial_cluster = entries.join(",");
+        Ok(())
+    }
+
     /// Notes that a new member has joined. If it exits after this, the exit is no longer attributed to a failed join.
     pub async fn wait_until_known(&self, name: &str) -> anyhow::Result<()> {
-        find_mut(&mut *self.inner.members.lock().await, name)?.unknown_to_some = false;
+        let mut members = self.inner.members.lock().await;
+        find_mut(&mut members, name)?.lifecycle.finish_join();
         Ok(())
     }
 
@@ -188,6 +206,14 @@ impl Cluster {
         if let Some(running) = &find(&members, name)?.running {
             running.injected.record(How::Removed, "member_remove");
         }
+        Ok(())
+    }
+
+    /// Sets whether processes of the member that start from now on may find that it has been removed.
+    pub(crate) async fn set_leaving(&self, name: &str, is_leaving: bool) -> anyhow::Result<()> {
+        let mut members = self.inner.members.lock().await;
+        let member = find_mut(&mut members, name)?;
+        member.lifecycle.set_leaving(is_leaving);
         Ok(())
     }
 
@@ -211,7 +237,7 @@ impl Cluster {
     }
 
     pub(crate) async fn was_removed(&self, name: &str) -> bool {
-        self.of(name, |member| member.life == Life::Removed).await == Some(true)
+        self.of(name, |member| member.life() == Life::Removed).await == Some(true)
     }
 
     /// Waits until a removed member has exited and its files are no longer being changed. With `readmit`, it then counts as
@@ -224,8 +250,9 @@ impl Cluster {
         if readmit {
             let mut members = self.inner.members.lock().await;
             let member = find_mut(&mut members, name)?;
+            member.lifecycle.readmit();
             // Its removal explains no later exit.
-            (member.life, member.running) = (Life::Down, None);
+            member.running = None;
             drop(members);
             self.record_membership().await?;
         }
@@ -245,7 +272,7 @@ impl Cluster {
         let data = {
             let mut members = self.inner.members.lock().await;
             let member = find_mut(&mut members, name)?;
-            member.life = Life::Removed;
+            member.lifecycle.remove();
             RemovedData {
                 dir: member.data_dir(),
                 lock: member.sparse_lock.clone(),

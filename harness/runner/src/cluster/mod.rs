@@ -24,6 +24,7 @@ mod flags;
 mod flip_bit;
 mod functions;
 pub mod launcher;
+mod lifecycle;
 mod links;
 mod listeners;
 pub(crate) mod logs;
@@ -70,6 +71,7 @@ use scenarios::plan::{ClusterPlan, Network, Planted, StorePin};
 use tokio::sync::{Mutex, watch};
 
 pub(crate) use self::alone::{ETCD_TIMING, LoneMember, LoneSetup};
+pub(crate) use self::client_links::ClientLinkFault;
 pub(crate) use self::database::has_valid_checksum;
 pub(crate) use self::delays::DelayedProcess;
 use self::environment::Environment;
@@ -78,12 +80,13 @@ pub(crate) use self::exit_watch::ExitWatch;
 pub use self::exits::MemberEnded;
 pub(crate) use self::exits::{ExitAfterFault, MemberExit};
 pub use self::functions::{Unfit, check_faults};
+use self::lifecycle::{Disruptions, Lifecycle, State};
 use self::listeners::ExtraListener;
 pub(crate) use self::listeners::has_ipv6_loopback;
 pub use self::listeners::{Listener, TlsIdentity};
 pub use self::logs::LogTail;
 pub use self::member::Life;
-use self::member::{Control, Member};
+use self::member::{Control, Lineage, Member};
 pub(crate) use self::processes::ShutdownHang;
 pub use self::reach::ReachProbe;
 pub(crate) use self::recording::{RecordedProcess, Recordings};
@@ -130,6 +133,7 @@ struct Inner {
     data_bytes: AtomicU64,
     /// The number of times that members were restored from a snapshot.
     restores: Arc<AtomicU64>,
+    disruptions: Disruptions,
     options: Options,
     environment: Environment,
     token: String,
@@ -269,6 +273,7 @@ impl Cluster {
                 shrinker: shrink::Shrinker::default(),
                 data_bytes: AtomicU64::new(0),
                 restores: Arc::default(),
+                disruptions: Disruptions::default(),
                 damages: damage::Damages::new(recorder.clone()),
                 defects: defects::DefectSearch::new(&options),
                 options,
@@ -370,7 +375,7 @@ impl Cluster {
     /// The voters that the plan has left able to serve: running, not paused and not partitioned.
     pub async fn serving(&self) -> Vec<String> {
         let serves = |m: &Member| {
-            let up = m.is_running() && m.life == Life::Up && !m.paused;
+            let up = m.is_running() && m.life() == Life::Up && !m.paused;
             up && m.is_voter() && !m.is_cut_off()
         };
         self.names_where(serves).await
@@ -383,7 +388,7 @@ impl Cluster {
     /// Whether a step has stopped the member, and none has started it since.
     pub(crate) async fn was_stopped(&self, name: &str) -> bool {
         self.of(name, |member| {
-            member.life == Life::Down && !member.is_running()
+            member.life() == Life::Down && !member.is_running()
         })
         .await
             == Some(true)
@@ -425,8 +430,11 @@ impl Cluster {
             let Some(member) = members.get_mut(name) else {
                 return Ok(());
             };
-            member.has_served = true;
-            member.is_hung = false;
+            member.lifecycle.serve();
+            member.set_hung(false);
+            if let Some(running) = &member.running {
+                running.injected.forget(How::Unheard);
+            }
             // A learner serves only from its own state, which proves nothing about its files.
             if member.learner {
                 return Ok(());
@@ -530,7 +538,7 @@ fn new_member(
         clients: 0,
         id: 0,
         learner: false,
-        life: Life::Down,
+        lifecycle: Lifecycle::new(State::Added),
         paused: false,
         cut: false,
         severed: false,
@@ -538,18 +546,13 @@ fn new_member(
         flipped: BTreeSet::new(),
         damaged: false,
         cut_short: false,
-        has_served: false,
-        is_hung: false,
         slow_fsyncs: Vec::new(),
-        unknown_to_some: false,
         processes: Vec::new(),
         searched: logs::LogPosition::default(),
         retention: retention::Retention::default(),
         initial_cluster: String::new(),
         existing: false,
-        is_restored: false,
-        keeps_cluster_id: false,
-        is_awaited: false,
+        lineage: Lineage::Original,
         alterations: files::Alterations::default(),
         armed_at_start: Vec::new(),
         sparse_lock: Arc::default(),

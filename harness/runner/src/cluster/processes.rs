@@ -16,6 +16,7 @@ use scenarios::plan::{Planted, PlantedBy, StoreKind};
 use super::damage::Damage;
 use super::ends::{InjectedFaults, WatchedProcess};
 use super::flip_bit::tear_at_sector;
+use super::lifecycle::{AlreadyRunning, State};
 use super::member::{Life, Member, Running};
 use super::tracing::PendingArm;
 use super::{Cluster, LogTail, find, find_mut, logs, points, retention, settings, starved};
@@ -64,6 +65,7 @@ impl Cluster {
         }
         let inner = &self.inner;
         let mut members = inner.members.lock().await;
+        let launch = find_mut(&mut members, name)?.launch(name)?;
         self.note_mixed_restore(&mut members, name).await?;
         let member = find_mut(&mut members, name)?;
         let data_dir = member.data_dir();
@@ -175,13 +177,11 @@ impl Cluster {
             log_from,
             injected: injected.clone(),
             files,
+            is_hung: false,
         });
         member.processes.push((log_from, injected.clone()));
-        if member.life != Life::Removed {
-            member.life = Life::Up;
-        }
         member.paused = false;
-        member.is_hung = false;
+        let join = member.lifecycle.join();
         let (log, is_present) = (member.log(), member.is_present());
         drop(members);
 
@@ -203,6 +203,8 @@ impl Cluster {
             process: handle.clone(),
             tracers: inner.tracing.tracers.clone(),
             damages: inner.damages.clone(),
+            disruptions: inner.disruptions.clone(),
+            join,
             log,
             log_from,
         });
@@ -214,6 +216,7 @@ impl Cluster {
             self.arm_and_resume(name, pending, inner.tracing.let_start(&handle, &binary))
                 .await;
         }
+        launch.succeed();
         Ok(())
     }
 
@@ -230,8 +233,8 @@ impl Cluster {
 
     /// Sends SIGKILL, waits for the exit, and returns the former pid. That of a remote member is 0.
     ///
-    /// Fails if the member has already exited, unless an injected error or corruption made it exit. A plan cannot know
-    /// whether a member survives such a fault.
+    /// Fails if the member has already exited, unless an injected error, corruption or a disturbed join made it exit. A plan
+    /// cannot know whether a member survives such a fault.
     pub async fn kill(&self, name: &str) -> anyhow::Result<i32> {
         if self.is_remote() {
             return self
@@ -242,7 +245,7 @@ impl Cluster {
         let handle = self.plan_end(name, How::Killed, "kill").await?;
         let has_quit = self.quit_if_hung(name, "kill").await;
         let signalled = handle.kill();
-        if signalled.is_err() && !has_quit && !self.exited_after_disk_error(name).await? {
+        if signalled.is_err() && !has_quit && !self.exited_after_fault(name).await? {
             self.ensure_alive(name).await?;
             signalled?;
         }
@@ -250,8 +253,8 @@ impl Cluster {
         Ok(handle.pid())
     }
 
-    /// Whether the member's process has exited because of an injected error or corruption.
-    async fn exited_after_disk_error(&self, name: &str) -> anyhow::Result<bool> {
+    /// Whether the member's process has exited because of an injected error, corruption or a disturbed join.
+    async fn exited_after_fault(&self, name: &str) -> anyhow::Result<bool> {
         let members = self.inner.members.lock().await;
         let Some(running) = &find(&members, name)?.running else {
             return Ok(false);
@@ -259,7 +262,8 @@ impl Cluster {
         let end = running.end().await;
         let cause = end.as_ref().and_then(|end| end.excuse());
         Ok(cause.is_some_and(|cause| {
-            matches!(cause.how, How::Failed | How::Damaged) || cause.alteration().is_some()
+            matches!(cause.how, How::Failed | How::Damaged | How::Unheard)
+                || cause.alteration().is_some()
         }))
     }
 
@@ -347,6 +351,7 @@ impl Cluster {
 
     /// Records that the plan is about to stop a running member.
     pub(super) async fn plan_end(&self, name: &str, how: How, by: &str) -> anyhow::Result<Handle> {
+        self.wait_for_launch(name).await;
         let mut members = self.inner.members.lock().await;
         let member = find_mut(&mut members, name)?;
         let Some(running) = &member.running else {
@@ -357,9 +362,7 @@ impl Cluster {
         if how == How::Killed {
             member.kill_descendants(&handle);
         }
-        if member.life != Life::Removed {
-            member.life = Life::Down;
-        }
+        member.lifecycle.stop();
         Ok(handle)
     }
 
@@ -394,13 +397,17 @@ impl Cluster {
 
     /// Restarts a stopped member with its existing data. `flag` is an extra flag for this start only.
     pub async fn restart(&self, name: &str, flag: Option<&str>) -> anyhow::Result<()> {
-        if self.is_running(name).await {
-            bail!("{name} is running");
-        }
         {
-            let mut members = self.inner.members.lock().await;
-            if find_mut(&mut members, name)?.life == Life::Removed {
+            let members = self.inner.members.lock().await;
+            let member = find(&members, name)?;
+            if member.is_running() {
+                return Err(AlreadyRunning(name.to_owned()).into());
+            }
+            if member.life() == Life::Removed {
                 bail!("{name} has been removed from the cluster and cannot be restarted");
+            }
+            if member.lifecycle.is_being_added() {
+                bail!("{name} is still being added to the cluster");
             }
         }
         if self.is_service(name) {
@@ -409,16 +416,31 @@ impl Cluster {
         self.spawn(name, flag).await
     }
 
+    /// Like [`Self::restart`], but also succeeds if another step has started the member.
+    pub(crate) async fn ensure_started(
+        &self,
+        name: &str,
+        flag: Option<&str>,
+    ) -> anyhow::Result<()> {
+        match self.restart(name, flag).await {
+            Err(error) if error.is::<AlreadyRunning>() => Ok(()),
+            started => started,
+        }
+    }
+
     /// Treats members that another process has terminated as down, so that healing restarts them.
     pub(crate) async fn mark_terminated_members_down(&self) {
         for member in self.inner.members.lock().await.values_mut() {
-            if let Some(running) = member.running.as_ref().filter(|_| member.life == Life::Up)
+            if let Some(running) = member
+                .running
+                .as_ref()
+                .filter(|_| member.life() == Life::Up)
                 && running
                     .end()
                     .await
                     .is_some_and(|end| end.is_termination_request())
             {
-                member.life = Life::Down;
+                member.lifecycle.stop();
             }
         }
     }
@@ -439,12 +461,12 @@ impl Cluster {
     /// members, which depend on them.
     pub async fn broken(&self) -> (Vec<String>, Vec<String>) {
         let members = self.inner.members.lock().await;
-        let up = |m: &Member| m.life == Life::Up && m.is_running();
+        let up = |m: &Member| m.life() == Life::Up && m.is_running();
         let paused = members.iter().filter(|(_, m)| m.paused && up(m));
         let mut down = Vec::new();
         for (name, member) in &*members {
-            let ended = match (&member.running, member.life) {
-                (_, Life::Down) => !member.is_awaited,
+            let ended = match (&member.running, member.life()) {
+                (_, Life::Down) => member.lifecycle.state() == State::Stopped,
                 (Some(running), Life::Up) => {
                     !running.runs_on().await && running.ended_by_plan().await
                 }
@@ -454,6 +476,18 @@ impl Cluster {
         }
         down.sort_by_key(|name| !self.is_service(name));
         (paused.map(|(name, _)| name.clone()).collect(), down)
+    }
+
+    /// Whether the plan has left a member down or paused, or a link faulty.
+    pub(crate) async fn has_outage(&self) -> anyhow::Result<bool> {
+        let (_, down) = self.broken().await;
+        for member in down {
+            // A member whose join failed is down only until its next attempt.
+            if self.unexpected_end(&member).await.is_none() {
+                return Ok(true);
+            }
+        }
+        self.has_unreachable_member().await
     }
 
     pub(super) async fn record_effect(&self, name: &str, kind: EffectKind) -> anyhow::Result<()> {

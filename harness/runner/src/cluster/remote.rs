@@ -123,6 +123,7 @@ impl Cluster {
 
     pub(super) async fn start_remote(&self, name: &str) -> anyhow::Result<()> {
         let recorder = &self.inner.recorder;
+        let launch = self.update(name, |member| member.launch(name)).await??;
         let (command, log, log_from, number) = {
             let mut members = self.inner.members.lock().await;
             // Real pids are unknown, so the run's processes are numbered.
@@ -153,11 +154,7 @@ impl Cluster {
                 bail!(lines.join("\n    "));
             }
         }
-        self.update(name, |member| {
-            member.set_running(true);
-            member.life = Life::Up;
-        })
-        .await?;
+        self.update(name, |member| member.set_running(true)).await?;
         let start = ProcessEvent {
             at,
             member: name.to_owned(),
@@ -169,6 +166,7 @@ impl Cluster {
         };
         recorder.observe(ObservationRecord::Process(start)).await?;
         self.announce(name);
+        launch.succeed();
         if started.is_err() {
             self.record_remote_exit(name, UNKNOWN_EXIT, Vec::new())
                 .await?;
@@ -181,14 +179,14 @@ impl Cluster {
         let site = self.site()?;
         self.detect_remote_exit(name).await?;
         if !self.is_running(name).await {
-            self.update(name, |member| member.life = Life::Down).await?;
+            self.update(name, |member| member.lifecycle.stop()).await?;
             bail!("{name} is not running");
         }
         if how != How::Killed && self.is_paused(name).await {
             self.resume(name).await?;
         }
         let (at, by) = (self.inner.recorder.clock().now(), by.to_owned());
-        self.update(name, |member| member.life = Life::Down).await?;
+        self.update(name, |member| member.lifecycle.stop()).await?;
         let (stopped, signal) = if how == How::Killed {
             (site.kill(name).await, SIGKILL)
         } else {
@@ -200,7 +198,8 @@ impl Cluster {
             self.record_remote_exit(name, event, vec![Cause { at, how, by }])
                 .await?;
         } else {
-            self.update(name, |member| member.life = Life::Up).await?;
+            self.update(name, |member| member.lifecycle.cancel_stop())
+                .await?;
         }
         stopped
     }
@@ -208,7 +207,7 @@ impl Cluster {
     /// Records the exit of a member that should be running, if its port refuses connections.
     pub(super) async fn detect_remote_exit(&self, name: &str) -> anyhow::Result<()> {
         let running_process = |member: &mut Member| {
-            (member.life == Life::Up && member.is_running()).then(|| member.latest_process())
+            (member.life() == Life::Up && member.is_running()).then(|| member.latest_process())
         };
         let Some(process) = self.update(name, running_process).await? else {
             return Ok(());

@@ -19,7 +19,7 @@ use tempfile::TempDir;
 use tokio::task::spawn_blocking;
 
 use super::damage::Recovery;
-use super::member::Member;
+use super::member::{Lineage, Member};
 use super::{Cluster, find, find_mut, restore_tool};
 
 /// The fields of a `restore_options` step.
@@ -99,7 +99,7 @@ impl Cluster {
                 .is_none_or(|id| id == cluster.id());
         let staged = self.stage_restore(names, backup, &cluster, options).await?;
         for (name, dir) in names.iter().zip(staged) {
-            let is_restored = self.of(name, |member| member.is_restored).await == Some(true);
+            let is_restored = self.of(name, Member::is_restored).await == Some(true);
             ensure!(
                 !is_restored,
                 "{name} has been restored already; restore each member once"
@@ -108,8 +108,11 @@ impl Cluster {
             self.install_restored(name, dir).await?;
             let mut members = self.inner.members.lock().await;
             let member = find_mut(&mut members, name)?;
-            member.is_restored = true;
-            member.keeps_cluster_id = keeps_cluster_id;
+            member.lineage = if keeps_cluster_id {
+                Lineage::RestoredWithOldId
+            } else {
+                Lineage::Restored
+            };
         }
         Ok(())
     }
@@ -230,12 +233,12 @@ impl Cluster {
         };
         if !members
             .iter()
-            .any(|(name, member)| !member.is_restored && runs(name, member))
+            .any(|(name, member)| !member.is_restored() && runs(name, member))
         {
             return Ok(());
         }
         for (name, member) in members {
-            if member.is_restored && member.keeps_cluster_id && runs(name, member) {
+            if member.lineage == Lineage::RestoredWithOldId && runs(name, member) {
                 let damages = &self.inner.damages;
                 damages.set_altered(name, Some(FaultAction::RestoreBackup));
                 self.record_files(name, FileChange::MixedRestore).await?;
@@ -246,21 +249,21 @@ impl Cluster {
 
     /// Whether a member was restored with the old cluster ID, so that unrestored members accept it as a peer.
     pub(crate) async fn keeps_cluster_id(&self) -> bool {
-        let keeping = self.names_where(|member| member.is_restored && member.keeps_cluster_id);
+        let keeping = self.names_where(|member| member.lineage == Lineage::RestoredWithOldId);
         !keeping.await.is_empty()
     }
 
     /// The members that were restored from a backup, and whether they are a majority of the cluster.
     pub(crate) async fn restored(&self) -> (Vec<String>, bool) {
         let restored = self
-            .names_where(|member| member.is_present() && member.is_restored)
+            .names_where(|member| member.is_present() && member.is_restored())
             .await;
         let is_majority = restored.len() > self.unrestored().await.len();
         (restored, is_majority)
     }
 
     pub(crate) async fn unrestored(&self) -> Vec<String> {
-        self.names_where(|member| member.is_present() && !member.is_restored)
+        self.names_where(|member| member.is_present() && !member.is_restored())
             .await
     }
 

@@ -62,7 +62,7 @@ impl Cluster {
         let mut members = self.inner.members.lock().await;
         for member in members.values_mut() {
             member.trim_log(keeps_process);
-            let is_gone = member.life == Life::Removed && !member.is_running();
+            let is_gone = member.life() == Life::Removed && !member.is_running();
             member.retention.removed_for += usize::from(healed && is_gone);
         }
         let is_old = |(_, member): &(String, Member)| member.retention.removed_for > KEPT_SEGMENTS;

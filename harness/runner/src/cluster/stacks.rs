@@ -34,14 +34,16 @@ impl Cluster {
     /// written to `members/<name>/stacks` before it is killed.
     pub async fn mark_hung(&self, name: &str) {
         if let Some(member) = self.inner.members.lock().await.get_mut(name) {
-            member.is_hung = true;
+            member.set_hung(true);
         }
     }
 
     /// Marks the members that have never served as hung.
     pub(crate) async fn mark_unserved_hung(&self) {
         for member in self.inner.members.lock().await.values_mut() {
-            member.is_hung |= member.is_present() && !member.has_served;
+            if member.is_present() && !member.lifecycle.has_served() {
+                member.set_hung(true);
+            }
         }
     }
 
@@ -84,7 +86,7 @@ impl Cluster {
                 running.injected.clone(),
                 member.log(),
             );
-            (member.is_hung && !member.paused).then_some(parts)
+            (running.is_hung && !member.paused).then_some(parts)
         };
         let (process, injected, log) = self.of(name, hung).await??;
         let pid = find_go_process(&process).await?;

@@ -450,7 +450,8 @@ impl Cluster {
 
     /// Whether the member has never served, and has a fault that can stop it.
     pub(crate) async fn is_starting_with_fault(&self, name: &str) -> bool {
-        self.of(name, |member| member.has_served).await == Some(false) && self.may_exit(name).await
+        self.of(name, |member| member.lifecycle.has_served()).await == Some(false)
+            && self.may_exit(name).await
     }
 
     /// Whether the member has ever had a process.

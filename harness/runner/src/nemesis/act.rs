@@ -1,28 +1,17 @@
-//! Runs one step of the plan.
+//! Dispatches an action to the function that performs it.
 
 use std::time::Duration;
 
 use checker::history::MaintenanceRequest;
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::join_all;
 use scenarios::plan::Action;
 
 use super::Nemesis;
-use super::events::InFlight;
+use super::clients::nothing_to_act_on;
 
 impl Nemesis {
     /// Performs a step's action, and returns a description for the step's record. Fails if the action had no effect.
-    ///
-    /// The future is boxed, because every crate that runs steps would otherwise compile all actions again.
-    pub(super) fn act<'a>(
-        &'a self,
-        step: usize,
-        action: &'a Action,
-        targets: &'a [String],
-    ) -> BoxFuture<'a, anyhow::Result<String>> {
-        Box::pin(self.perform(step, action, targets))
-    }
-
-    async fn perform(
+    pub(super) async fn act(
         &self,
         step: usize,
         action: &Action,
@@ -30,6 +19,9 @@ impl Nemesis {
     ) -> anyhow::Result<String> {
         use MaintenanceRequest::{Defragment, Snapshot};
         let cluster = self.admin.cluster();
+        if action.is_client_fault() && self.is_stopped() {
+            return Err(nothing_to_act_on("the clients had exited"));
+        }
         if action.disturbs_files() {
             cluster.end_recording(format!(
                 "step {} ({}) changes what the files must hold",
@@ -41,11 +33,7 @@ impl Nemesis {
             Action::Kill { .. } | Action::Terminate { .. } => self.running(targets).await,
             _ => targets.to_vec(),
         };
-        let on = Targets {
-            action: action.name(),
-            members: &running,
-            in_flight: &self.in_flight,
-        };
+        let on = Targets(&running);
         match action {
             Action::Defragment { .. } => on.each(|member| self.ask_once(member, Defragment)).await,
             Action::Kill { .. } => on.each(|member| self.kill(member)).await,
@@ -172,12 +160,9 @@ impl Nemesis {
             Action::DiskFault(fault) => self.disk_fault(step, fault, targets).await,
             Action::DiskHeal { .. } => self.disk_heal(targets).await,
             Action::Heal => self.heal().await,
-            Action::ClientsPause => {
-                self.clients.shut().await;
-                Ok(String::new())
-            }
+            Action::ClientsPause => silent(self.clients.pause()).await,
             Action::ClientsResume => {
-                self.clients.open().await;
+                self.clients.resume().await;
                 Ok(String::new())
             }
             Action::Survey { state, scope, .. } => {
@@ -205,11 +190,7 @@ impl Nemesis {
     }
 }
 
-struct Targets<'a> {
-    action: &'static str,
-    members: &'a [String],
-    in_flight: &'a InFlight,
-}
+struct Targets<'a>(&'a [String]);
 
 impl<'a> Targets<'a> {
     /// Runs `act` on all targets concurrently, and joins the descriptions that it returns.
@@ -217,13 +198,7 @@ impl<'a> Targets<'a> {
     where
         F: Future<Output = anyhow::Result<String>>,
     {
-        let all = self.members.iter().map(|member| {
-            let done = act(member);
-            async move {
-                let _mark = self.in_flight.mark(self.action, member);
-                done.await
-            }
-        });
+        let all = self.0.iter().map(|member| act(member));
         let done: anyhow::Result<Vec<_>> = join_all(all).await.into_iter().collect();
         let mut details = done?;
         details.retain(|detail| !detail.is_empty());

@@ -120,7 +120,8 @@ impl Nemesis {
 
     async fn can_serve(&self) -> bool {
         let cluster = self.admin.cluster();
-        2 * cluster.serving().await.len() > cluster.voters().await.len() && self.clients.is_open()
+        2 * cluster.serving().await.len() > cluster.voters().await.len()
+            && !self.clients.is_paused()
     }
 
     pub(super) async fn has_active_fault(&self) -> anyhow::Result<bool> {

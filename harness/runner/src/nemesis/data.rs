@@ -28,6 +28,7 @@ use scenarios::plan::{Action, Target};
 use tempfile::NamedTempFile;
 
 use super::expectations::{Claim, Observed};
+use super::overlap::RunningStep;
 use super::{Nemesis, RESTART_LIMIT, STEP_LIMIT};
 use crate::cluster::{RestoreOptions, has_valid_checksum};
 use crate::workload::admin::AuthState;
@@ -227,7 +228,9 @@ impl Nemesis {
             let action = Action::RestoreBackup {
                 target: Target::Member(member),
             };
-            self.run_action(self.unplanned_step, &action).await?;
+            let step = RunningStep::unplanned(self.unplanned_step, action);
+            // A failure has been recorded, and makes the run inconclusive.
+            let _ = self.execute(&step).await?;
         }
         Ok(())
     }

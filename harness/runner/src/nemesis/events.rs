@@ -1,12 +1,10 @@
 //! Waits for the event of a step's `when`.
 
-use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::bail;
 use checker::history::{Purpose, StatusResponse, words};
-use scenarios::plan::{Event, When};
+use scenarios::plan::{Event, Target, When};
 use tokio::time::sleep;
 
 use super::Nemesis;
@@ -19,42 +17,6 @@ const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const FILES_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 const CRASH_POLL_INTERVAL: Duration = Duration::from_millis(200);
-
-/// The actions in progress, each with its target member.
-#[derive(Clone, Default)]
-pub(super) struct InFlight(Arc<Mutex<BTreeSet<(&'static str, String)>>>);
-
-pub(super) struct InFlightGuard {
-    set: InFlight,
-    what: (&'static str, String),
-}
-
-impl InFlight {
-    pub(super) fn mark(&self, action: &'static str, member: &str) -> InFlightGuard {
-        let what = (action, member.to_owned());
-        self.lock().insert(what.clone());
-        InFlightGuard {
-            set: self.clone(),
-            what,
-        }
-    }
-
-    fn has(&self, action: &str, member: &str) -> bool {
-        self.lock()
-            .iter()
-            .any(|(what, whom)| *what == action && whom == member)
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeSet<(&'static str, String)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Drop for InFlightGuard {
-    fn drop(&mut self) {
-        self.set.lock().remove(&self.what);
-    }
-}
 
 impl Nemesis {
     pub async fn wait(&self, when: &When) -> anyhow::Result<()> {
@@ -109,20 +71,22 @@ impl Nemesis {
             }
             Event::Hit { fault } => self.wait_hit(fault).await?,
             Event::Log { target, text } => {
-                let mut tail = cluster.log_tail(&self.resolve_one(target).await?).await?;
+                let mut tail = cluster
+                    .log_tail(&self.resolve_started(target).await?)
+                    .await?;
                 while !tail.finds(text)? {
                     sleep(LOCAL_POLL_INTERVAL).await;
                 }
             }
             Event::InFlight { action, target } => {
                 let member = self.resolve_one(target).await?;
-                while !self.in_flight.has(action, &member) {
+                while !self.background.has_reached(action, &member) {
                     sleep(LOCAL_POLL_INTERVAL).await;
                 }
             }
             Event::Leads { target } | Event::Follows { target } => {
                 let (member, leads) = (
-                    self.resolve_one(target).await?,
+                    self.resolve_started(target).await?,
                     matches!(event, Event::Leads { .. }),
                 );
                 loop {
@@ -149,11 +113,22 @@ impl Nemesis {
                     .await?
             }
             Event::NeedsSnapshot { target } => {
-                self.until_behind_log(&self.resolve_one(target).await?)
+                self.until_behind_log(&self.resolve_started(target).await?)
                     .await?
             }
         }
         Ok(())
+    }
+
+    /// Resolves the member that an event observes, and waits until it has had a process.
+    async fn resolve_started(&self, target: &Target) -> anyhow::Result<String> {
+        let member = self.resolve_one(target).await?;
+        let cluster = self.admin.cluster();
+        while cluster.awaits_first_process(&member).await {
+            sleep(LOCAL_POLL_INTERVAL).await;
+        }
+        cluster.wait_for_launch(&member).await;
+        Ok(member)
     }
 
     /// The highest revision that a serving member reports, preferably a sound one. Waits until at least one responds.
@@ -299,14 +274,5 @@ mod tests {
                        applied: 140, lastindex: 157, lastterm: 2]";
         assert_eq!(first_index_in(started), Some(141));
         assert_eq!(first_index_in("compaction done"), None);
-    }
-
-    #[test]
-    fn a_mark_lasts_until_it_is_dropped() {
-        let set = InFlight::default();
-        let mark = set.mark("defragment", "m1");
-        assert!(set.has("defragment", "m1") && !set.has("defragment", "m2"));
-        drop(mark);
-        assert!(!set.has("defragment", "m1"));
     }
 }

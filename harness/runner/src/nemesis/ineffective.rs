@@ -4,14 +4,28 @@ use anyhow::bail;
 use scenarios::plan::{Action, Target};
 
 use super::Nemesis;
+use super::execute::Origin;
+use super::overlap::RunningStep;
 
 impl Nemesis {
     /// Fails if a step would have no effect, and says how to name the member that it may have been meant for.
-    pub(super) async fn ensure_effect(
-        &self,
-        action: &Action,
-        targets: &[String],
-    ) -> anyhow::Result<()> {
+    pub(super) async fn ensure_effect(&self, step: &RunningStep) -> anyhow::Result<()> {
+        let action = &step.action;
+        let targets = step.targets();
+        if step.origin == Origin::Unplanned {
+            // Other actions may have no effect, since tests also heal as a precaution.
+            if matches!(
+                action,
+                Action::Restart { .. } | Action::Pause { .. } | Action::Resume { .. }
+            ) && let Some(why) = self.why_all_unaffected(action, targets).await
+            {
+                bail!("{why}, so {} would have no effect", action.name());
+            }
+            return Ok(());
+        }
+        if self.is_composed {
+            return Ok(());
+        }
         if let Some(why) = self.why_ineffective(action).await {
             bail!("{why}, so the step had no effect");
         }
@@ -29,11 +43,7 @@ impl Nemesis {
     }
 
     /// Why an action would affect none of these members. `None` if it may affect one, or has no targets.
-    pub(super) async fn why_all_unaffected(
-        &self,
-        action: &Action,
-        members: &[String],
-    ) -> Option<String> {
+    async fn why_all_unaffected(&self, action: &Action, members: &[String]) -> Option<String> {
         let mut reasons = Vec::new();
         for member in members {
             let state = self.why_unaffected(action, member).await?;
@@ -89,8 +99,10 @@ impl Nemesis {
             Action::Release { fault } if !self.may_hold_thread(fault).await => {
                 format!("the fault {fault:?} holds no thread")
             }
-            Action::ClientsPause if !self.clients.is_open() => "clients are already paused".into(),
-            Action::ClientsResume if self.clients.is_open() => "clients are not paused".into(),
+            Action::ClientsPause if self.clients.is_paused() => "clients are already paused".into(),
+            Action::ClientsResume if !self.clients.is_paused() && !self.clients.is_external() => {
+                "clients are not paused".into()
+            }
             Action::AuthEnable if self.admin.auth_is_on() => "auth is already enabled".into(),
             Action::AuthDisable if !self.admin.auth_is_on() => "auth is not enabled".into(),
             _ => return None,

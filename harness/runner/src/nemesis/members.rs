@@ -1,7 +1,7 @@
 //! Steps on members and their processes.
 //!
 //! etcd exits with "member count is unequal" if the peer that a new member asks has not applied its addition (etcd
-//! #14174). If a peer lagged or a network fault was active, `member_add` restarts the member, and the summary quotes
+//! #14174). If a peer lagged or a fault overlapped the addition, the member is started again, and the summary quotes
 //! the first exit. Otherwise the exit violates `process-stays-up`.
 //!
 //! After `member_remove`, the run continues while the member exits. Its Status is not polled, which could trigger
@@ -13,7 +13,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use api::errors::{is_member_not_found, messages};
+use api::errors::is_member_not_found;
 use checker::history::{
     Bytes, ClusterRequest, FileChange, Purpose, RangeRequest, Request, Response,
 };
@@ -21,14 +21,10 @@ use futures_util::future::{join_all, try_join_all};
 use scenarios::plan::{DelayThreads, SurveyScope};
 
 use super::{Nemesis, RESTART_LIMIT, STEP_LIMIT};
-use crate::cluster::MemberEnded;
 use crate::workload::wind_down;
 
 /// How long to wait for each member to apply a MemberAdd before the new member is started.
 const PROPAGATION_LIMIT: Duration = Duration::from_secs(3);
-
-/// Delay before restarting a new member that exited because a peer did not know about it yet.
-const JOIN_PAUSE: Duration = Duration::from_millis(500);
 
 /// The pause between reads of a removed member that was started again.
 const REMOVED_POLL: Duration = Duration::from_millis(50);
@@ -76,7 +72,18 @@ impl Nemesis {
     /// Starts a member that is down. Fails if another process already listens on the member's port.
     async fn start(&self, member: &str, flag: Option<&str>) -> anyhow::Result<()> {
         self.verify_down(member, "before it is started").await?;
-        self.admin.cluster().restart(member, flag).await
+        let cluster = self.admin.cluster();
+        let started = cluster.ensure_started(member, flag).await;
+        self.unless_removed(member, started).await
+    }
+
+    /// Ignores an error in starting a member that a background step has removed meanwhile.
+    async fn unless_removed(&self, member: &str, result: anyhow::Result<()>) -> anyhow::Result<()> {
+        if self.admin.cluster().was_removed(member).await {
+            Ok(())
+        } else {
+            result
+        }
     }
 
     pub async fn restart(
@@ -145,7 +152,8 @@ impl Nemesis {
                 .await;
             return Ok(exit.map_or_else(|error| format!("{error:#}"), Option::unwrap_or_default));
         }
-        self.admin.wait_ready(member, RESTART_LIMIT).await?;
+        let ready = self.admin.wait_ready(member, RESTART_LIMIT).await;
+        self.unless_removed(member, ready).await?;
         if is_restored {
             self.admin.via(member).learn_members(STEP_LIMIT).await?;
         }
@@ -205,11 +213,14 @@ impl Nemesis {
     /// Undoes every fault, and waits until all members serve and have caught up.
     pub async fn heal(&self) -> anyhow::Result<String> {
         self.undo_faults().await?;
-        self.clients.open().await;
-        let names = self.admin.cluster().names().await;
+        self.clients.resume().await;
+        let names = self.admin.cluster().established().await;
         let whole = names.iter().map(async |member| {
-            self.admin.wait_ready(member, RESTART_LIMIT).await?;
-            self.wait_caught_up(member, RESTART_LIMIT).await
+            let recovered = async {
+                self.admin.wait_ready(member, RESTART_LIMIT).await?;
+                self.wait_caught_up(member, RESTART_LIMIT).await.map(drop)
+            };
+            self.unless_removed(member, recovered.await).await
         });
         try_join_all(whole).await?;
         Ok(String::new())
@@ -244,96 +255,45 @@ impl Nemesis {
     pub(super) async fn member_add(&self, name: &str, learner: bool) -> anyhow::Result<String> {
         let cluster = self.admin.cluster();
         let url = cluster.prepare(name, learner).await?;
-        let call = ClusterRequest::Add {
-            peer_urls: vec![url.clone()],
-            learner,
-        };
-        let response = self
-            .admin
-            .insist_or_find_done(
-                Purpose::Nemesis,
-                Request::Cluster(call),
-                STEP_LIMIT,
-                None,
-                |_, message| messages::is_peer_url_taken(message),
-            )
-            .await;
-        let response = match response {
-            Ok(Some(response)) => response,
-            Ok(None) => {
-                let list = Request::Cluster(ClusterRequest::List { linearizable: true });
-                self.admin
-                    .insist(Purpose::Nemesis, list, STEP_LIMIT)
-                    .await?
-            }
+        let members = match self.admin.add_member(&url, learner, STEP_LIMIT).await {
+            Ok(members) => members,
             Err(error) => {
                 cluster.forget(name).await;
                 let why = self.explain_failed_addition(&format!("{error:#}")).await?;
                 bail!("the cluster did not add {name}: {why}");
             }
         };
-        let Response::Cluster { members, .. } = response else {
-            bail!("unexpected response to a membership request: {response:?}");
-        };
-        let unknown_to_some = !self.wait_for_member_add().await?;
-        let has_fault = cluster.has_fault_at_start(name).await || self.has_faulty_disk(name).await;
+        let unknown_to_some = !self.wait_for_member_add(name).await?;
+        let is_cut_off = cluster.is_cut_off(name).await;
         cluster.join(name, &url, &members, unknown_to_some).await?;
-        if cluster.is_cut_off(name).await {
+        if is_cut_off {
             return Ok(format!("{name} is cut off, and was not waited for"));
         }
-        if has_fault && let Some(exit) = self.admin.wait_ready_or_exit(name, RESTART_LIMIT).await? {
-            return Ok(exit);
-        }
-        let starts = self.wait_joined(name).await?;
+        // If the plan stops the new member, its next start completes the addition.
+        let exit = self.admin.wait_ready_or_exit(name, RESTART_LIMIT).await?;
         let role = if learner { "learner" } else { "voter" };
-        Ok(match starts {
-            1 => format!("{name} joined as a {role}"),
-            _ => format!(
-                "{name} joined as a {role} after {starts} starts: a peer had not applied its MemberAdd yet"
-            ),
-        })
+        Ok(exit.unwrap_or_else(|| format!("{name} joined as a {role}")))
     }
 
-    /// Waits for all running members to apply a MemberAdd, and returns whether they did. A partitioned member may
-    /// not. The new member fetches the member list from any peer, and exits with "member count is unequal" if it is
-    /// not in that list.
-    async fn wait_for_member_add(&self) -> anyhow::Result<bool> {
+    /// Waits for the running peers of a new member to apply its MemberAdd, and returns whether all its peers did. The
+    /// new member fetches the member list from any peer, and exits if it is not in that list.
+    async fn wait_for_member_add(&self, added: &str) -> anyhow::Result<bool> {
         let cluster = self.admin.cluster();
-        let mut running = Vec::new();
-        for member in cluster.names().await {
-            if cluster.is_running(&member).await {
-                running.push(member);
+        let mut peers = cluster.names().await;
+        peers.retain(|peer| peer != added);
+        let caught_up = peers.iter().map(async |peer| {
+            if !cluster.is_running(peer).await {
+                return Ok(false);
             }
-        }
-        if running.len() < 2 {
-            return Ok(true);
-        }
-        let caught_up = running.iter().map(|member| {
+            if peers.len() == 1 {
+                return Ok(true);
+            }
             self.admin
-                .wait_caught_up(Purpose::Nemesis, member, PROPAGATION_LIMIT)
+                .wait_caught_up(Purpose::Nemesis, peer, PROPAGATION_LIMIT)
+                .await
         });
         let caught_up = try_join_all(caught_up).await?;
         Ok(caught_up.into_iter().all(|done| done))
-    }
-
-    /// Waits until a new member serves. Like an operator, restarts it if it exited because a peer did not know about
-    /// it yet. Returns the number of starts.
-    async fn wait_joined(&self, name: &str) -> anyhow::Result<u32> {
-        let cluster = self.admin.cluster();
-        let start = Instant::now();
-        let mut starts = 1;
-        while let Err(error) = self.admin.wait_ready(name, RESTART_LIMIT).await {
-            let ended = error.downcast_ref::<MemberEnded>();
-            let unknown_to_some = matches!(ended, Some(MemberEnded::Unheard { .. }));
-            if !unknown_to_some || start.elapsed() > RESTART_LIMIT {
-                return Err(error);
-            }
-            tokio::time::sleep(JOIN_PAUSE).await;
-            cluster.restart(name, None).await?;
-            starts += 1;
-        }
-        cluster.wait_until_known(name).await?;
-        Ok(starts)
     }
 
     /// Adds a second peer URL for the member, with another host name for the same port.
@@ -366,9 +326,11 @@ impl Nemesis {
         if id == 0 {
             bail!("the id of {target} is not known");
         }
+        cluster.set_leaving(target, true).await?;
         cluster.expect_end(target).await?;
         let request = Request::Cluster(ClusterRequest::Remove { id });
-        self.admin
+        let removed = self
+            .admin
             .insist_or_find_done(
                 Purpose::Nemesis,
                 request,
@@ -376,7 +338,11 @@ impl Nemesis {
                 Some(target),
                 is_member_not_found,
             )
-            .await?;
+            .await;
+        if let Err(error) = removed {
+            cluster.set_leaving(target, false).await?;
+            return Err(error);
+        }
         cluster.follow_removal(target).await?;
         Ok(String::new())
     }
@@ -399,13 +365,12 @@ impl Nemesis {
         self.kill_all().await?;
         tokio::time::sleep(down).await;
         // This includes members that were already down.
-        let members = cluster.names().await;
+        let members = cluster.established().await;
         for member in &members {
             self.start(member, None).await?;
         }
-        for member in &members {
-            self.serves_again(member).await?;
-        }
+        // The others may need a member whose join must be retried.
+        try_join_all(members.iter().map(|member| self.serves_again(member))).await?;
         Ok(format!(
             "{} were down for {} ms",
             members.join(", "),

@@ -52,12 +52,15 @@ mod custom_call;
 mod data;
 mod disk;
 mod events;
+mod execute;
 mod expectations;
+mod failures;
 mod files;
 mod ineffective;
 mod inspect;
 mod members;
 mod network;
+mod overlap;
 mod probes;
 mod promotion;
 mod rejections;
@@ -77,19 +80,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
-use checker::history::FaultPhase;
-use client::recorder::RecorderGone;
-use futures_util::future::BoxFuture;
-use scenarios::plan::{Act, Action, Plan, Step, StoreKind};
+use scenarios::plan::{Action, Plan, StoreKind};
 use tokio::sync::{Mutex, watch};
 
+pub(crate) use self::clients::ClientControl;
 pub use self::clients::{ClientActivity, ClientUsage};
 pub(crate) use self::custom_call::check_calls;
 #[doc(hidden)]
 pub use self::rejections::is_rejection;
 pub use self::requested::FaultReceipt;
 pub(crate) use self::schedule::Schedule;
-use crate::cluster::ShutdownHang;
 use crate::workload::admin::Admin;
 pub use crate::workload::setup::account;
 use crate::workload::traffic::Gate;
@@ -102,10 +102,11 @@ const RESTART_LIMIT: Duration = Duration::from_secs(20);
 #[derive(Clone)]
 pub struct Nemesis {
     admin: Admin,
-    clients: Gate,
+    clients: ClientControl,
     store: StoreKind,
     bound: Arc<Mutex<HashMap<String, String>>>,
-    in_flight: events::InFlight,
+    background: overlap::BackgroundSteps,
+    failures: failures::Failures,
     faults: armed::Faults,
     disk_faults: disk::DiskFaults,
     deferred: verify::Deferred,
@@ -153,15 +154,21 @@ impl std::ops::AddAssign for Tally {
 impl Nemesis {
     /// Creates the nemesis for a plan. `clients` is the gate through which it can pause client requests.
     pub fn new(plan: &Plan, admin: Admin, clients: Gate) -> Self {
+        Self::with_clients(plan, admin, ClientControl::Gated(clients))
+    }
+
+    pub(crate) fn with_clients(plan: &Plan, admin: Admin, clients: ClientControl) -> Self {
         let client_faults = clients::ClientFaults::default();
-        if plan.steps.iter().any(|step| step.action.is_client_fault()) {
+        // The user's clients may request any fault.
+        if clients.is_external() || plan.steps.iter().any(|step| step.action.is_client_fault()) {
             client_faults.observe(admin.recorder());
         }
         Self {
             admin,
             clients,
             bound: Arc::default(),
-            in_flight: events::InFlight::default(),
+            background: overlap::BackgroundSteps::default(),
+            failures: failures::Failures::default(),
             faults: armed::Faults::default(),
             disk_faults: disk::DiskFaults::default(),
             deferred: verify::Deferred::default(),
@@ -196,89 +203,8 @@ impl Nemesis {
         self.client_faults.interrupt().await;
     }
 
-    async fn step(&self, index: usize, step: &Step) -> Result<bool, RecorderGone> {
-        let mut nemesis = self.clone();
-        if let Some(via) = &step.via {
-            match self.resolve_one(via).await {
-                Ok(member) => nemesis.admin = self.admin.via(&member),
-                Err(error) => {
-                    self.record(
-                        index,
-                        &step.action,
-                        &[],
-                        (FaultPhase::Failed, format!("via: {error:#}")),
-                    )
-                    .await?;
-                    return Ok(false);
-                }
-            }
-        }
-        // A snapshot must have every response that precedes the record of the step's end.
-        let pauses = matches!(step.action, Action::Backup { .. } | Action::Restore { .. })
-            && self.clients.is_open();
-        if pauses {
-            self.clients.shut().await;
-        }
-        let is_done = nemesis.run_action(index, &step.action).await;
-        if pauses {
-            self.clients.open().await;
-        }
-        is_done
-    }
-
-    /// Boxed, so that other crates do not compile every action again.
-    fn run_action<'a>(
-        &'a self,
-        index: usize,
-        action: &'a Action,
-    ) -> BoxFuture<'a, Result<bool, RecorderGone>> {
-        Box::pin(self.resolve_and_act(index, action))
-    }
-
-    async fn resolve_and_act(&self, index: usize, action: &Action) -> Result<bool, RecorderGone> {
-        if action.is_client_fault() {
-            return Ok(self.client_step(index, action).await?.is_ok());
-        }
-        let failed = |error: anyhow::Error| (FaultPhase::Failed, format!("{error:#}"));
-        let targets = match self.targets(action).await {
-            Ok(targets) => targets,
-            Err(error) => {
-                self.record(index, action, &[], failed(error)).await?;
-                return Ok(false);
-            }
-        };
-        if !self.is_composed
-            && let Err(error) = self.ensure_effect(action, &targets).await
-        {
-            self.record(index, action, &[], failed(error)).await?;
-            return Ok(false);
-        }
-        let begin = (FaultPhase::Begin, String::new());
-        self.record(index, action, &targets, begin).await?;
-        let done = self.act(index, action, &targets).await;
-        let has_hung = done.as_ref().is_err_and(anyhow::Error::is::<ShutdownHang>);
-        if has_hung || done.is_err() && self.one_round && is_required(action) {
-            self.given_up.store(true, Ordering::Relaxed);
-        }
-        let is_done = done.is_ok();
-        let outcome = done.map_or_else(failed, |detail| (FaultPhase::End, detail));
-        self.record(index, action, &targets, outcome).await?;
-        Ok(is_done)
-    }
-
-    async fn record(
-        &self,
-        index: usize,
-        action: &Action,
-        targets: &[String],
-        (phase, detail): (FaultPhase, String),
-    ) -> Result<(), RecorderGone> {
-        let has_failed = phase == FaultPhase::Failed;
-        self.off_course.fetch_or(has_failed, Ordering::Relaxed);
-        let recorder = self.admin.recorder();
-        recorder
-            .fault(index, action.name(), targets, phase, detail)
-            .await
+    fn is_stopped(&self) -> bool {
+        *self.stopped.borrow()
     }
 }
 
@@ -294,9 +220,4 @@ fn last_join(plan: &Plan) -> Option<usize> {
             }
         })
         .max()
-}
-
-/// Whether the run is meaningless without this fault.
-fn is_required(action: &Action) -> bool {
-    matches!(action, Action::Arm(arm) if !arm.optional && arm.act != Act::Report)
 }

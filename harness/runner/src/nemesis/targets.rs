@@ -6,18 +6,19 @@ use scenarios::plan::{Action, Target};
 use super::{Nemesis, STEP_LIMIT};
 
 impl Nemesis {
-    /// The members that a step acts on. Fails if its target selects no current member.
-    pub(super) async fn targets(&self, action: &Action) -> anyhow::Result<Vec<String>> {
-        let target = match (action, action.target()) {
-            (_, Some(target)) => target,
-            (Action::MemberAdd { name, .. }, None) => return Ok(vec![name.clone()]),
-            (_, None) => return Ok(Vec::new()),
-        };
-        let targets = self.resolve(target).await?;
+    /// Fails if a step's target selects no current member.
+    pub(super) async fn check_targets(
+        &self,
+        action: &Action,
+        targets: &[String],
+    ) -> anyhow::Result<()> {
+        if action.target().is_none() {
+            return Ok(());
+        }
         let undoes_a_fault = matches!(action, Action::HealNetwork { .. } | Action::DiskHeal { .. });
         let mut members = self.admin.cluster().names().await;
         members.extend(self.admin.cluster().services());
-        for target in &targets {
+        for target in targets {
             let cluster = self.admin.cluster();
             let is_allowed = if cluster.was_removed(target).await {
                 matches!(
@@ -38,12 +39,12 @@ impl Nemesis {
                 None => bail!("the step's `target` matches no member"),
             }
         }
-        Ok(targets)
+        Ok(())
     }
 
     pub async fn resolve(&self, target: &Target) -> anyhow::Result<Vec<String>> {
         let all_but = async |excluded: &str| {
-            let names = self.admin.cluster().names().await;
+            let names = self.admin.cluster().established().await;
             names
                 .into_iter()
                 .filter(|name| name != excluded)
@@ -60,7 +61,7 @@ impl Nemesis {
         Ok(match target {
             Target::Member(name) | Target::Service(name) => vec![name.clone()],
             Target::AllBut(name) => all_but(name).await,
-            Target::All => self.admin.cluster().names().await,
+            Target::All => self.admin.cluster().established().await,
             Target::Bound(name) => vec![bound(name).await?],
             Target::AllButBound(name) => all_but(&bound(name).await?).await,
             Target::Leader(name) => {
@@ -70,7 +71,9 @@ impl Nemesis {
             }
             Target::Follower(name) => {
                 let leader = self.admin.leader_or_last(STEP_LIMIT).await?;
-                let voters = self.admin.cluster().voters().await;
+                let established = self.admin.cluster().established().await;
+                let mut voters = self.admin.cluster().voters().await;
+                voters.retain(|voter| established.contains(voter));
                 let at = voters.iter().position(|voter| *voter == leader);
                 let after = at.map_or(0, |at| at + 1);
                 let others: Vec<_> = voters

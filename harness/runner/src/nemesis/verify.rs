@@ -27,7 +27,7 @@
 //! * `restore`, `backup`: the revision changes during every attempt at a snapshot, or a restored member does not become
 //!   ready.
 //! * `inspect`: a hash request gets no response, or etcd (not another store) serves none of the pages.
-//! * Any other request is not acknowledged. A kill may interrupt a defragmentation, however.
+//! * Any other request is not acknowledged. `super::overlap` has the exception for interrupted operations.
 //!
 //! A pass prints how many faults took effect, which is `faults` in `story.json`.
 

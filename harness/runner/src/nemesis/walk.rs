@@ -1,17 +1,22 @@
 //! Runs a plan's steps in order, each at its time.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use checker::history::FaultPhase;
 use client::recorder::RecorderGone;
-use scenarios::plan::{Plan, Step, StepPhase};
+use scenarios::plan::{Plan, Step, StepPhase, Target};
 use tokio::task::JoinSet;
 
+use super::overlap::RunningStep;
 use super::{Nemesis, Schedule, Tally};
+use crate::workload::wind_down;
 
 /// The rest of a round is skipped once its failed steps have taken this long in total, as they do if the store hangs.
 const FAILED_STEPS_LIMIT: Duration = Duration::from_secs(19);
+
+/// How often the background steps that outlast all others are checked for being held up by a fault.
+const HELD_UP_POLL: Duration = Duration::from_secs(1);
 
 /// The state of the steps of one phase.
 pub(super) struct Walk<'a> {
@@ -66,34 +71,45 @@ impl Nemesis {
     }
 
     /// Waits for a step's event, if it has one. Returns false, and records the step as failed, if the event does not occur.
-    async fn wait_for_event(&self, index: usize, step: &Step) -> Result<bool, RecorderGone> {
+    async fn wait_for_event(
+        &self,
+        step: &Step,
+        running: &RunningStep,
+    ) -> Result<bool, RecorderGone> {
         if let Some(when) = &step.when
             && let Some(Err(why)) = self.unless_stopped(self.wait(when)).await
         {
-            self.record(
-                index,
-                &step.action,
-                &[],
-                (FaultPhase::Failed, format!("{why:#}")),
-            )
-            .await?;
+            self.bind_names(running).await;
+            self.record_failure(running, &[], &why).await?;
             return Ok(false);
         }
         Ok(true)
     }
 
-    /// Waits for a background step's event and delay, and runs it.
-    async fn step_on_event(&self, index: usize, step: &Step) -> Result<bool, RecorderGone> {
-        if !self.wait_for_event(index, step).await? {
-            return Ok(false);
+    /// Binds the target of a step that has not begun, if later steps can refer to the same member.
+    async fn bind_names(&self, step: &RunningStep) {
+        if step.action.target().is_none_or(Target::is_named) {
+            // The step reports the error if it begins.
+            let _ = self.bind_targets(step).await;
         }
-        self.unless_stopped(tokio::time::sleep(Duration::from_micros(step.after_us)))
-            .await;
-        Ok(!self.is_stopped() && self.step(index, step).await?)
     }
 
-    fn is_stopped(&self) -> bool {
-        *self.stopped.borrow()
+    /// Runs a background step. One with an event first waits for that, and then for its delay.
+    async fn run_in_background(
+        &self,
+        step: &Step,
+        running: &RunningStep,
+    ) -> Result<bool, RecorderGone> {
+        if step.when.is_some() {
+            if !self.wait_for_event(step, running).await? {
+                return Ok(false);
+            }
+            let delay = tokio::time::sleep(Duration::from_micros(step.after_us));
+            if self.unless_stopped(delay).await.is_none() {
+                return Ok(false);
+            }
+        }
+        Ok(self.execute(running).await?.is_ok())
     }
 }
 
@@ -125,29 +141,40 @@ impl<'a> Walk<'a> {
             };
             if starts_round {
                 self.time_failing = Duration::ZERO;
+                self.nemesis.failures.clear();
             }
             if step.phase == phase && self.time_failing < FAILED_STEPS_LIMIT {
                 self.seal_before(&step).await?;
                 let rounds = &mut self.schedule.tally.rounds;
                 *rounds += u64::from(starts_round || *rounds == 0);
                 on_step(step.action.name());
-                if step.background && step.when.is_some() {
-                    let (nemesis, index) = (self.nemesis.clone(), self.schedule.next);
-                    self.background
-                        .spawn(async move { nemesis.step_on_event(index, &step).await });
-                } else if self.wait_until_due(&step).await? {
-                    self.start(step).await?;
-                }
+                self.start(step).await?;
             }
             self.schedule.next += 1;
         }
-        self.join_background().await
+        self.finish_background(end).await
+    }
+
+    /// Waits for the background steps. After `end`, heals the faults that hold them up, since no step is left to do so.
+    async fn finish_background(&mut self, end: Instant) -> anyhow::Result<()> {
+        let nemesis = self.nemesis;
+        loop {
+            if let Ok(joined) = tokio::time::timeout(HELD_UP_POLL, self.join_background()).await {
+                return joined;
+            }
+            if (Instant::now() > end || nemesis.is_stopped()) && nemesis.is_held_up().await? {
+                let note = "faults were healed early, so that an interrupted step could complete";
+                nemesis.admin.recorder().note(note).await?;
+                Box::pin(wind_down::heal(&nemesis.admin)).await?;
+                return self.join_background().await;
+            }
+        }
     }
 
     /// Waits for a step's event, and then for its delay. Returns whether the step is to be run.
-    async fn wait_until_due(&mut self, step: &Step) -> anyhow::Result<bool> {
+    async fn wait_until_due(&mut self, step: &Step, running: &RunningStep) -> anyhow::Result<bool> {
         let (nemesis, began) = (self.nemesis, Instant::now());
-        if !nemesis.wait_for_event(self.schedule.next, step).await? {
+        if !nemesis.wait_for_event(step, running).await? {
             self.count(false);
             self.time_failing += began.elapsed();
             return Ok(false);
@@ -157,15 +184,25 @@ impl<'a> Walk<'a> {
         Ok(!nemesis.is_stopped())
     }
 
+    /// Starts a step at its time, and returns once the next step may follow.
     async fn start(&mut self, step: Step) -> anyhow::Result<()> {
-        let (nemesis, index) = (self.nemesis.clone(), self.schedule.next);
+        let nemesis = self.nemesis;
+        let running = Arc::new(RunningStep::planned(self.schedule.next, &step));
+        if step.background && step.when.is_some() {
+            nemesis.bind_names(&running).await;
+            self.spawn(step, running);
+            return Ok(());
+        }
+        if !self.wait_until_due(&step, &running).await? {
+            return Ok(());
+        }
         if step.background {
-            self.background
-                .spawn(async move { nemesis.step(index, &step).await });
+            self.spawn(step, running.clone());
+            nemesis.wait_until_under_way(&running).await;
             return Ok(());
         }
         let began = Instant::now();
-        let is_done = nemesis.step(index, &step).await?;
+        let is_done = nemesis.execute(&running).await?.is_ok();
         self.count(is_done);
         if !is_done {
             self.time_failing += began.elapsed();
@@ -176,6 +213,16 @@ impl<'a> Walk<'a> {
             nemesis.given_up.store(true, Ordering::Relaxed);
         }
         Ok(())
+    }
+
+    fn spawn(&mut self, step: Step, running: Arc<RunningStep>) {
+        let nemesis = self.nemesis.clone();
+        nemesis.background.add(running.clone());
+        self.background.spawn(async move {
+            let is_done = nemesis.run_in_background(&step, &running).await;
+            running.end();
+            is_done
+        });
     }
 
     /// Counts the background steps that have ended, and returns whether any is still running.

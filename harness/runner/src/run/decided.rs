@@ -34,7 +34,7 @@ const SILENCE: Duration = Duration::from_secs(1);
 pub const STALLED: &str = "did not serve";
 
 /// The reason for which a run ends early.
-pub(super) enum EarlyEnd {
+pub(crate) enum EarlyEnd {
     Crash {
         member: String,
     },

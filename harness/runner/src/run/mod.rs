@@ -11,6 +11,7 @@ mod failure;
 pub(crate) mod footprint;
 mod kept_state;
 mod phases;
+mod planned_traffic;
 pub mod progress;
 pub mod run_dir;
 mod search_status;
@@ -40,8 +41,8 @@ pub use self::decided::STALLED;
 pub use self::failure::{StoreFailed, unless_store_fails};
 #[doc(hidden)]
 pub use self::kept_state::{KEPT_FILES, copy_kept_files, restart_kept};
-pub use self::phases::phases;
-pub(crate) use self::phases::{come_to_rest, set_up};
+pub(crate) use self::phases::{LiveRun, TrafficEnd, Workload, conduct};
+pub use self::planned_traffic::phases;
 #[doc(hidden)]
 pub use self::search_status::SearchStatus;
 use crate::BUILD;

@@ -1,21 +1,23 @@
-//! Takes a run through its phases while external clients send the traffic.
+//! The workload of `test`: external clients, whose traffic is recorded at the client proxies.
 
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use checker::history::{ObservationRecord, Phase};
+use anyhow::Context as _;
+use checker::history::ObservationRecord;
 use checker::verdict::Guarantee;
 use futures_util::future::LocalBoxFuture;
 use scenarios::plan::Plan;
 
-use crate::nemesis::Nemesis;
+use crate::nemesis::{ClientControl, Nemesis};
 use crate::run::progress::Progress;
-use crate::run::{self, Driven, RunOptions, come_to_rest, record, unless_store_fails};
+use crate::run::{
+    Driven, LiveRun, RunOptions, TrafficEnd, Workload, conduct, record, unless_store_fails,
+};
 use crate::tap::{Attachment, Tap};
 use crate::workload::admin::Admin;
-use crate::workload::sampler::Sampler;
 use crate::workload::traffic::Gate;
-use crate::workload::wind_down;
 
 /// How long recording continues after the clients exit, to capture data still in flight.
 const DRAIN_TIME: Duration = Duration::from_millis(50);
@@ -71,13 +73,16 @@ pub async fn drive<T>(
     let plan = &plan;
     let progress = Progress::new("", true);
     let phases = async |admin: &Admin| {
-        let cluster = boxed_set_up(plan, admin, record_values).await?;
-        let sampler = Sampler::start(admin, plan).await?;
-        let result = sampler
-            .during(&Gate::default(), clients(&cluster))
-            .await??;
-        finish(plan, &cluster, &progress, &sampler).await?;
-        Ok(result)
+        let mut result = None;
+        let slot = &mut result;
+        let clients: Clients<'_> = Box::new(move |cluster| {
+            Box::pin(async move {
+                *slot = Some(clients(&cluster).await?);
+                Ok(())
+            })
+        });
+        conduct_external(plan, admin, &progress, record_values, clients).await?;
+        result.context("the clients did not run")
     };
     let judged =
         async |admin: &Admin| unless_store_fails(admin, plan, Box::pin(phases(admin))).await;
@@ -85,53 +90,71 @@ pub async fn drive<T>(
     driven.or_store_failed(options)
 }
 
-/// Boxed, like [`finish`], because every crate that calls the generic [`drive`] would otherwise compile it again.
-fn boxed_set_up<'a>(
+type Clients<'a> = Box<dyn FnOnce(Rc<TestCluster>) -> LocalBoxFuture<'a, anyhow::Result<()>> + 'a>;
+
+/// Boxed, because every crate that calls the generic [`drive`] would otherwise compile it again.
+fn conduct_external<'a>(
     plan: &'a Plan,
     admin: &'a Admin,
-    record_values: bool,
-) -> LocalBoxFuture<'a, anyhow::Result<TestCluster>> {
-    Box::pin(set_up(plan, admin, record_values))
-}
-
-fn finish<'a>(
-    plan: &'a Plan,
-    cluster: &'a TestCluster,
     progress: &'a Progress,
-    sampler: &'a Sampler<'a>,
+    record_values: bool,
+    clients: Clients<'a>,
 ) -> LocalBoxFuture<'a, anyhow::Result<()>> {
     Box::pin(async move {
-        tokio::time::sleep(DRAIN_TIME).await;
-        cluster.nemesis.disarm_all().await?;
-        come_to_rest(plan, &cluster.admin, progress, &cluster.tap.leases()).await?;
-        sampler.finish().await
+        let recorder = admin.recorder();
+        let mut traffic = ExternalTraffic {
+            tap: Tap::new(recorder.clone(), record_values),
+            clients: Some(clients),
+            cluster: None,
+        };
+        let how = if record_values {
+            "they are"
+        } else {
+            "hashes; members' data directories have the real values"
+        };
+        let at = recorder.clock().now();
+        recorder
+            .observe(ObservationRecord::ExternalClients { at })
+            .await?;
+        recorder
+            .note(format!("Values are recorded as {how}."))
+            .await?;
+        conduct(plan, admin, progress, &mut traffic).await?;
+        Ok(())
     })
 }
 
-async fn set_up(plan: &Plan, admin: &Admin, record_values: bool) -> anyhow::Result<TestCluster> {
-    let tap = Tap::new(admin.recorder().clone(), record_values);
-    let how = if record_values {
-        "they are"
-    } else {
-        "hashes; members' data directories have the real values"
-    };
-    let recorder = admin.recorder();
-    let at = recorder.clock().now();
-    recorder
-        .observe(ObservationRecord::ExternalClients { at })
-        .await?;
-    recorder
-        .note(format!("Values are recorded as {how}."))
-        .await?;
-    let nemesis = Nemesis::new(plan, admin.clone(), Gate::default());
-    nemesis.expect_external_clients();
-    run::set_up(plan, admin, &Progress::new("", true), &nemesis).await?;
-    let attachment = tap.attach(admin).await;
-    wind_down::enter(admin, Phase::Traffic).await?;
-    Ok(TestCluster {
-        admin: admin.clone(),
-        nemesis,
-        tap,
-        _attachment: attachment,
-    })
+struct ExternalTraffic<'a> {
+    tap: Arc<Tap>,
+    clients: Option<Clients<'a>>,
+    /// Keeps the tap attached until the run ends.
+    cluster: Option<Rc<TestCluster>>,
+}
+
+impl Workload for ExternalTraffic<'_> {
+    fn control(&self) -> ClientControl {
+        ClientControl::External
+    }
+
+    async fn run(&mut self, live: &LiveRun<'_>) -> anyhow::Result<TrafficEnd> {
+        let clients = self
+            .clients
+            .take()
+            .context("the clients have run already")?;
+        let cluster = self.cluster.insert(Rc::new(TestCluster {
+            admin: live.admin.clone(),
+            nemesis: live.nemesis.clone(),
+            tap: self.tap.clone(),
+            _attachment: self.tap.attach(live.admin).await,
+        }));
+        let never_paused = Gate::default();
+        let traffic = clients(cluster.clone());
+        live.sampler.during(&never_paused, traffic).await??;
+        Ok(TrafficEnd::Complete)
+    }
+
+    async fn drain(&mut self, _: &LiveRun<'_>) -> anyhow::Result<Vec<i64>> {
+        tokio::time::sleep(DRAIN_TIME).await;
+        Ok(self.tap.leases())
+    }
 }

@@ -2,10 +2,10 @@
 
 mod activity;
 mod connections;
+mod control;
 mod expiry;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -13,10 +13,13 @@ use anyhow::anyhow;
 use checker::history::{FaultAction, FaultPhase};
 use client::recorder::{Recorder, RecorderGone};
 use scenarios::plan::Action;
-use tokio::sync::{RwLock, watch};
+use tokio::sync::{RwLock, RwLockReadGuard, watch};
 
 pub use self::activity::{ClientActivity, ClientUsage};
+pub(crate) use self::control::ClientControl;
+pub(super) use self::control::ClientHold;
 use super::Nemesis;
+use super::overlap::RunningStep;
 
 /// How long a fault waits for something to act on, such as an open watch.
 const PRECONDITION_LIMIT: Duration = Duration::from_secs(3);
@@ -26,17 +29,15 @@ const ACTIVITY_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The error for a fault that had nothing to act on, for example because no client opened a watch.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-struct NothingToActOn(String);
+pub(super) struct NothingToActOn(String);
 
-fn nothing_to_act_on(why: impl Into<String>) -> anyhow::Error {
+pub(super) fn nothing_to_act_on(why: impl Into<String>) -> anyhow::Error {
     NothingToActOn(why.into()).into()
 }
 
 #[derive(Clone, Default)]
 pub(super) struct ClientFaults {
     activity: Arc<ClientActivity>,
-    /// Whether the clients are the user's. A fault that finds nothing to act on then does not invalidate the run.
-    has_external_clients: Arc<AtomicBool>,
     /// Each running fault holds a read lock.
     running: Arc<RwLock<()>>,
     /// Set while running faults are asked to end.
@@ -47,7 +48,34 @@ pub(super) struct ClientFaults {
     completed: Arc<Mutex<BTreeMap<usize, Instant>>>,
 }
 
+/// Marks a fault as running, until it is dropped.
+pub(super) struct RunningFault<'a> {
+    faults: &'a ClientFaults,
+    step: usize,
+    _running: RwLockReadGuard<'a, ()>,
+}
+
+impl Drop for RunningFault<'_> {
+    fn drop(&mut self) {
+        let faults = self.faults;
+        faults
+            .in_effect
+            .send_modify(|steps| drop(steps.remove(&self.step)));
+        if !faults.is_interrupted() {
+            faults.completed().insert(self.step, Instant::now());
+        }
+    }
+}
+
 impl ClientFaults {
+    pub(super) async fn enter(&self, step: usize) -> RunningFault<'_> {
+        RunningFault {
+            faults: self,
+            step,
+            _running: self.running.read().await,
+        }
+    }
+
     pub(super) fn observe(&self, recorder: &Recorder) {
         recorder.set_observer(self.activity.clone());
     }
@@ -94,13 +122,6 @@ impl ClientFaults {
 }
 
 impl Nemesis {
-    /// Prepares the nemesis for the user's clients, which may request any fault.
-    pub(crate) fn expect_external_clients(&self) {
-        let faults = &self.client_faults;
-        faults.has_external_clients.store(true, Ordering::Relaxed);
-        faults.observe(self.admin.recorder());
-    }
-
     pub fn client_activity(&self) -> &ClientActivity {
         &self.client_faults.activity
     }
@@ -110,45 +131,24 @@ impl Nemesis {
         self.client_faults.completed().clone()
     }
 
-    /// Runs a client-facing fault, and records its outcome. The fault records its own start, once it has chosen
-    /// members.
-    pub(super) async fn client_step(
+    /// Records that a fault had nothing to act on. That invalidates the run, unless the clients are the user's.
+    pub(super) async fn record_no_effect(
         &self,
-        step: usize,
-        action: &Action,
-    ) -> Result<anyhow::Result<String>, RecorderGone> {
-        let faults = &self.client_faults;
-        let _running = faults.running.read().await;
-        let result = if *self.stopped.borrow() {
-            Err(nothing_to_act_on("the clients had exited"))
+        step: &RunningStep,
+        why: &anyhow::Error,
+    ) -> Result<(), RecorderGone> {
+        let name = step.action.name();
+        let detail = FaultAction::no_effect_detail(name, &why.to_string());
+        // Auth is optional in every scenario that does not enable it.
+        let is_optional = self.clients.is_external()
+            || step.action == Action::ExpireTokens && !self.admin.auth_is_on();
+        let (name, phase) = if is_optional {
+            (reports::NO_EFFECT, FaultPhase::End)
         } else {
-            self.act(step, action, &[]).await
-        };
-        faults
-            .in_effect
-            .send_modify(|steps| drop(steps.remove(&step)));
-        if !faults.is_interrupted() {
-            faults.completed().insert(step, Instant::now());
-        }
-        let name = action.name();
-        let (name, phase, detail) = match &result {
-            Ok(detail) => (name, FaultPhase::End, detail.clone()),
-            Err(why) if why.is::<NothingToActOn>() => {
-                let detail = FaultAction::no_effect_detail(name, &why.to_string());
-                // Auth is optional in every scenario that does not enable it.
-                let is_optional = faults.has_external_clients.load(Ordering::Relaxed)
-                    || matches!(action, Action::ExpireTokens) && !self.admin.auth_is_on();
-                if is_optional {
-                    (reports::NO_EFFECT, FaultPhase::End, detail)
-                } else {
-                    (name, FaultPhase::Skipped, detail)
-                }
-            }
-            Err(error) => (name, FaultPhase::Failed, format!("{error:#}")),
+            (name, FaultPhase::Skipped)
         };
         let recorder = self.admin.recorder();
-        recorder.fault(step, name, &[], phase, detail).await?;
-        Ok(result)
+        recorder.fault(step.index, name, &[], phase, detail).await
     }
 
     async fn record_begin(

@@ -2,9 +2,11 @@
 //! their responses as observations, not as client traffic.
 
 mod client_auth;
+mod joins;
 mod large;
 mod leftovers;
 mod responsiveness;
+mod step_requests;
 mod tokens;
 
 use std::collections::{BTreeMap, HashMap};
@@ -26,7 +28,9 @@ use tokio::sync::Mutex;
 use self::client_auth::ClientAuth;
 use self::leftovers::Leftovers;
 pub(crate) use self::responsiveness::Responsiveness;
-use crate::cluster::Cluster;
+use self::step_requests::RetryTimer;
+pub(crate) use self::step_requests::StepRequests;
+use crate::cluster::{Cluster, MemberEnded};
 use crate::workload::preload::Preloaded;
 use crate::workload::traffic::recent_writes::RecentWrites;
 
@@ -60,6 +64,8 @@ pub struct Admin {
     preloaded: Arc<OnceLock<Preloaded>>,
     /// The member that receives the requests which any voter could serve.
     via: Option<String>,
+    /// The step to which the requests belong.
+    step: Option<StepRequests>,
 }
 
 /// The harness's view of auth at one time.
@@ -115,6 +121,7 @@ impl Admin {
             failed_liveness: Arc::default(),
             preloaded: Arc::default(),
             via: None,
+            step: None,
         }
     }
 
@@ -266,26 +273,30 @@ impl Admin {
             let mut own = session.lock().await.clone();
             return self.deliver_on(&mut own, sender, request, delivery).await;
         };
-        let mut session = session.lock().await;
         for renewed in [false, true] {
-            if !session.has_token() {
-                let outcome = self.authenticate(&mut session, round, member, user).await?;
-                if outcome.response().is_none() {
-                    delivery.has_failed_login = true;
-                    return Ok(outcome);
+            // The lock is not held during the request either, since steps that overlap it use the same session.
+            let mut own = {
+                let mut session = session.lock().await;
+                if renewed {
+                    session.forget_token();
                 }
-            }
+                if !session.has_token() {
+                    let outcome = self.authenticate(&mut session, round, member, user).await?;
+                    if outcome.response().is_none() {
+                        delivery.has_failed_login = true;
+                        return Ok(outcome);
+                    }
+                }
+                session.clone()
+            };
             let outcome = self
-                .deliver_on(&mut session, sender, request.clone(), delivery)
+                .deliver_on(&mut own, sender, request.clone(), delivery)
                 .await?;
             match &outcome {
                 Outcome::Error { code, message, .. }
                     if !renewed
                         && (api::errors::is_invalid_auth_token(*code, message)
-                            || api::errors::is_auth_old_revision(*code, message)) =>
-                {
-                    session.forget_token();
-                }
+                            || api::errors::is_auth_old_revision(*code, message)) => {}
                 _ => return Ok(outcome),
             }
         }
@@ -440,6 +451,9 @@ impl Admin {
             .or(self.shortened_limit(member, &request))
             .unwrap_or(limit);
         let changed = (purpose == Purpose::Nemesis).then(|| request.clone());
+        if let Some(step) = &self.step {
+            step.note_request(purpose, member, &request);
+        }
         let client = delivery.client;
         let send = async |request: &Request| match (scan, delivery.encoded.clone()) {
             (Some(scan), _) => Box::pin(scan.run(session, &self.recorder, limit)).await,
@@ -466,6 +480,9 @@ impl Admin {
         }
         if let Some(changed) = changed {
             self.left.note(&changed, &outcome);
+            if let Some(step) = &self.step {
+                step.note_outcome(&changed, &outcome);
+            }
             if let Some(response) = outcome.response() {
                 self.recent_writes.add(&changed, response);
             }
@@ -516,7 +533,22 @@ impl Admin {
         avoid: Option<&str>,
         done: fn(i32, &str) -> bool,
     ) -> anyhow::Result<Option<Response>> {
-        let start = Instant::now();
+        let has_taken_effect = || std::future::ready(Ok(false));
+        self.retry(purpose, request, limit, avoid, done, has_taken_effect)
+            .await
+    }
+
+    /// Like [`Admin::insist_or_find_done`]. Once an attempt has had an unknown outcome, also ends if `has_taken_effect`.
+    async fn retry<F: Future<Output = anyhow::Result<bool>>>(
+        &self,
+        purpose: Purpose,
+        request: Request,
+        limit: Duration,
+        avoid: Option<&str>,
+        done: fn(i32, &str) -> bool,
+        has_taken_effect: impl Fn() -> F,
+    ) -> anyhow::Result<Option<Response>> {
+        let mut timer = RetryTimer::start(limit);
         let mut last = String::from("every voter is down, paused or partitioned: heal one first");
         let mut unknown = false;
         for round in 0.. {
@@ -530,6 +562,9 @@ impl Admin {
             for member in members {
                 if !is_chosen && avoid == Some(member.as_str()) {
                     continue;
+                }
+                if unknown && has_taken_effect().await? {
+                    return Ok(None);
                 }
                 match self.ask(purpose, round, &member, request.clone()).await? {
                     Outcome::Ok { response } => return Ok(Some(response)),
@@ -546,7 +581,7 @@ impl Admin {
                 }
             }
             self.cluster.ensure_quorum_alive().await?;
-            if start.elapsed() > limit {
+            if self.is_overdue(&mut timer).await? {
                 break;
             }
             tokio::time::sleep(POLL).await;
@@ -556,7 +591,7 @@ impl Admin {
 
     /// Waits up to `limit` until a member serves requests. A voter must respond to a linearizable read, or reject it
     /// with an auth error, which happens after the read index is confirmed. A learner must respond to Status. The limit
-    /// grows with the data. Fails at once, with the reason, if the member crashes.
+    /// grows with the data. Fails at once, with the reason, if the member crashes. A failed join is retried.
     pub async fn wait_ready(&self, member: &str, limit: Duration) -> anyhow::Result<()> {
         let limit = limit + self.cluster.time_allowance();
         self.poll_until_ready(member, limit).await?;
@@ -599,7 +634,7 @@ impl Admin {
     }
 
     async fn poll_until_ready(&self, member: &str, limit: Duration) -> anyhow::Result<()> {
-        let start = Instant::now();
+        let mut timer = RetryTimer::start(limit);
         let voter = self
             .cluster
             .voters()
@@ -629,11 +664,18 @@ impl Admin {
                     format!("code {code}: {message}")
                 }
             };
-            if let Some(end) = self.cluster.unexpected_end(member).await {
-                return Err(end.into());
+            match self.cluster.unexpected_end(member).await {
+                Some(MemberEnded::Unheard { .. }) => {
+                    Box::pin(self.retry_failed_join(member)).await?
+                }
+                Some(end) => return Err(end.into()),
+                None => {}
             }
             self.cluster.ensure_alive(member).await?;
-            if start.elapsed() > limit {
+            if self.cluster.was_removed(member).await {
+                bail!("{member} has been removed from the cluster");
+            }
+            if self.is_overdue(&mut timer).await? {
                 self.cluster.mark_hung(member).await;
                 bail!(
                     "{member} did not serve within {} s; last error: {last}",

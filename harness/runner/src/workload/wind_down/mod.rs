@@ -28,6 +28,9 @@ use crate::workload::setup::{account, content_reads};
 /// Time after healing within which every voter must serve and every member must catch up, unless the data is large.
 pub const LIVENESS_LIMIT: Duration = Duration::from_secs(30);
 
+/// How long healing looks after a member whose addition was interrupted.
+const JOIN_LIMIT: Duration = Duration::from_secs(20);
+
 const CHANGE_LIMIT: Duration = Duration::from_secs(20);
 
 /// How long to wait for the cluster to settle, which it has once two consecutive polls of all members' Status are
@@ -65,12 +68,16 @@ pub async fn heal(admin: &Admin) -> anyhow::Result<()> {
     cluster.heal_all_links().await?;
     let (_, down) = cluster.broken().await;
     for member in down {
-        if let Err(error) = cluster.restart(&member, None).await {
+        if let Err(error) = cluster.ensure_started(&member, None).await {
             admin
                 .recorder()
                 .note(format!("{member} could not be started: {error:#}"))
                 .await?;
         }
+    }
+    for member in cluster.joining().await {
+        // This retries a failed join. The liveness probes judge a member that still does not serve.
+        let _ = Box::pin(admin.wait_ready(&member, JOIN_LIMIT)).await;
     }
     Box::pin(repair::repair(admin)).await
 }

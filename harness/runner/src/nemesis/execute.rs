@@ -1,0 +1,135 @@
+//! Executes one step, whether the plan, a test's command or healing asks for it.
+
+use std::sync::atomic::Ordering;
+
+use checker::history::FaultPhase;
+use client::recorder::RecorderGone;
+use futures_util::future::BoxFuture;
+use scenarios::plan::{Act, Action};
+
+use super::clients::{ClientHold, NothingToActOn};
+use super::overlap::RunningStep;
+use super::{FaultReceipt, Nemesis};
+use crate::cluster::ShutdownHang;
+
+/// Who asks for a step.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    Plan,
+    /// The plan, which goes on meanwhile.
+    Background,
+    /// A test's command, or healing. If the step cannot begin, only the caller learns of that.
+    Unplanned,
+}
+
+/// The inner error says why the step did not take effect.
+pub(super) type StepResult = Result<anyhow::Result<FaultReceipt>, RecorderGone>;
+
+impl Nemesis {
+    /// Resolves a step's targets, performs its action, and records its start and its outcome.
+    ///
+    /// The future is boxed, because every crate that runs steps would otherwise compile all actions again.
+    pub(super) fn execute<'a>(&'a self, step: &'a RunningStep) -> BoxFuture<'a, StepResult> {
+        Box::pin(async move {
+            let (nemesis, hold) = match self.prepare(step).await {
+                Ok(prepared) => prepared,
+                Err(error) => {
+                    if step.origin != Origin::Unplanned {
+                        self.record_failure(step, &[], &error).await?;
+                    }
+                    return Ok(Err(error));
+                }
+            };
+            let result = nemesis.act_and_record(step).await;
+            hold.release().await;
+            Ok(result?.map(|detail| FaultReceipt {
+                action: step.action.name().to_owned(),
+                members: step.targets().to_vec(),
+                detail,
+            }))
+        })
+    }
+
+    /// Returns the nemesis that sends the step's requests, and its hold on the clients. Fails if the step must not begin.
+    async fn prepare(&self, step: &RunningStep) -> anyhow::Result<(Self, ClientHold)> {
+        let targets = self.bind_targets(step).await?;
+        let mut nemesis = self.clone();
+        nemesis.admin = self.admin.for_step(&step.requests);
+        if let Some(via) = &step.via {
+            let member = self.resolve_one(via).await;
+            let member = member.map_err(|error| error.context("via"))?;
+            nemesis.admin = nemesis.admin.via(&member);
+        }
+        self.wait_for_targets(step).await?;
+        if step.origin != Origin::Unplanned {
+            self.failures.ensure_independent(&step.action, targets)?;
+        }
+        self.check_targets(&step.action, targets).await?;
+        self.ensure_effect(step).await?;
+        Ok((nemesis, self.hold_clients(&step.action).await?))
+    }
+
+    async fn act_and_record(
+        &self,
+        step: &RunningStep,
+    ) -> Result<anyhow::Result<String>, RecorderGone> {
+        let targets = step.targets();
+        let action = &step.action;
+        // A fault for clients records its own start, once it has chosen members.
+        let _running = if action.is_client_fault() {
+            Some(self.client_faults.enter(step.index).await)
+        } else {
+            self.record(step, targets, FaultPhase::Begin, "").await?;
+            None
+        };
+        self.note_begin(step);
+        let result = match Box::pin(self.act(step.index, action, targets)).await {
+            Err(error) if self.has_unknown_outcome(step) => Ok(format!(
+                "a fault interrupted it, so its outcome is unknown: {error:#}"
+            )),
+            result => result,
+        };
+        match &result {
+            Ok(detail) => self.record(step, targets, FaultPhase::End, detail).await?,
+            Err(why) if why.is::<NothingToActOn>() => self.record_no_effect(step, why).await?,
+            Err(error) => {
+                if error.is::<ShutdownHang>() || self.one_round && is_required(action) {
+                    self.given_up.store(true, Ordering::Relaxed);
+                }
+                self.record_failure(step, targets, error).await?
+            }
+        }
+        Ok(result)
+    }
+
+    /// Records that a step has failed, after it began to act on `affected`.
+    pub(super) async fn record_failure(
+        &self,
+        step: &RunningStep,
+        affected: &[String],
+        error: &anyhow::Error,
+    ) -> Result<(), RecorderGone> {
+        self.off_course.store(true, Ordering::Relaxed);
+        self.failures.add(step);
+        self.record(step, affected, FaultPhase::Failed, &format!("{error:#}"))
+            .await
+    }
+
+    async fn record(
+        &self,
+        step: &RunningStep,
+        targets: &[String],
+        phase: FaultPhase,
+        detail: &str,
+    ) -> Result<(), RecorderGone> {
+        let recorder = self.admin.recorder();
+        recorder
+            .fault(step.index, step.action.name(), targets, phase, detail)
+            .await
+    }
+}
+
+/// Whether the run is meaningless without this fault.
+fn is_required(action: &Action) -> bool {
+    matches!(action, Action::Arm(arm) if !arm.optional && arm.act != Act::Report)
+}
