@@ -1,5 +1,7 @@
 //! The state of a plan while it is generated.
 
+use std::collections::BTreeMap;
+
 use crate::draw::{Dist, Unit};
 use crate::error::{At, Flaw, Place, Problem};
 use crate::steps::TargetScope;
@@ -23,6 +25,8 @@ pub(crate) struct Draft {
     pub(crate) releases: Vec<String>,
     /// The release that `store = "next"` refers to in the step that is being read.
     pub(crate) next: Option<String>,
+    /// The next turn of each list of stages, by its offset in the file.
+    pub(crate) stage_turns: BTreeMap<usize, u64>,
     pub(crate) flaws: Vec<Flaw>,
     /// The index of each step that could not be read, and whether it is in the plan with placeholders or was dropped.
     pub(crate) incomplete: Vec<(usize, bool)>,
@@ -49,6 +53,7 @@ impl Draft {
             has_more_rounds: false,
             releases: Vec::new(),
             next: None,
+            stage_turns: BTreeMap::new(),
             flaws: Vec::new(),
             incomplete: Vec::new(),
             invalid_parts: Vec::new(),

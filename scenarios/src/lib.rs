@@ -8,7 +8,7 @@
 //!
 //! let scenario = find("defrag-crash")?;
 //! let plan = plan(&scenario, 42, &Overrides::default())?;
-//! assert_eq!(plan.steps[0].action.name(), "defragment");
+//! assert_eq!(plan.steps[1].action.name(), "defragment");
 //! for (name, value) in &plan.drawn {
 //!     println!("{name} {value}");
 //! }

@@ -39,6 +39,7 @@ fn files() -> Vec<(&'static str, &'static str)> {
         "lease-checkpoints",
         "defrag-crash",
         "auth-member-add",
+        "auth-member-crash",
         "auth-stale-permissions",
         "auth-txn-read",
         "auth-trespass",

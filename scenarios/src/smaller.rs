@@ -16,6 +16,12 @@ impl Plan {
             .filter(|step| !gone.contains(step))
             .collect();
         loop {
+            // A fault at a stage goes with its operation.
+            let before: BTreeSet<_> = kept.iter().copied().collect();
+            kept.retain(|step| {
+                self.operation_after(*step)
+                    .is_none_or(|operation| before.contains(&operation))
+            });
             let plan = self.of_steps(&kept);
             let flaws = check::flaws(&plan);
             if flaws.is_empty() {
@@ -132,7 +138,7 @@ mod tests {
     #[test]
     fn removing_steps_removes_their_dependents_and_keeps_the_timing() {
         let plan = drawn("defrag-crash");
-        let fewer = plan.without_steps(&[1, 3].into()).unwrap();
+        let fewer = plan.without_steps(&[1, 4].into()).unwrap();
         assert_eq!(names(&fewer), ["defragment", "kill", "restart", "sleep"]);
         let waits = |plan: &Plan| plan.steps.iter().map(|step| step.after_us).sum::<u64>();
         assert_eq!(waits(&fewer), waits(&plan));

@@ -69,7 +69,7 @@ fn arm_step_needs_a_valid_location_and_action() {
     refused(
         &arm("act = \"kill\"\n"),
         "my.toml:3:1: step 1: set a location: either \"symbol\", a function, or \"call\", a system call; \
-         and \"point\", a failpoint, if there is one",
+         and \"point\", a failpoint, if there is one; or only \"stage\"",
     );
     refused(
         &arm("symbol = \"a.b\"\npoint = \"return\"\nact = \"kill\"\n"),

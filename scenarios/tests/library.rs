@@ -1,5 +1,6 @@
 //! The built-in scenarios.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use scenarios::plan::{Action, ExpectedVerdict, Plan, WatchStart};
@@ -114,26 +115,61 @@ fn defrag_crash_is_short_and_kills_the_member_that_it_defragments() {
         steps(
             &plan,
             &[
-                ("defragment", 400..=900),
+                ("arm", 400..=700),
+                ("defragment", 0..=0),
+                ("restart", 100..=200),
+                ("arm", 200..=400),
+                ("defragment", 0..=0),
+                ("restart", 100..=200),
+                ("defragment", 200..=400),
                 ("kill", 0..=20),
-                ("restart", 100..=300),
-                ("defragment", 300..=600),
-                ("kill", 0..=20),
-                ("restart", 100..=300),
+                ("restart", 100..=200),
                 ("sleep", 500..=700),
             ],
         );
-        for (round, background) in plan.steps.chunks_exact(3).zip([true, false]) {
-            assert_eq!(round[0].background, background);
-            let Action::Defragment { target } = &round[0].action else {
-                panic!("{round:?}");
-            };
-            let target = target.clone();
-            assert_eq!(round[1].action, Action::Kill { target });
+        for step in &plan.steps[..9] {
+            assert_eq!(step.action.target(), plan.steps[0].action.target());
         }
         assert!((2_000..=2_500).contains(&plan.traffic.time_ms));
         assert!((9..=12).contains(&plan.traffic.clients.len()));
         assert_eq!(plan.cluster.snapshot_count, 100_000);
+    }
+}
+
+#[test]
+fn consecutive_seeds_cover_every_listed_stage() {
+    for (name, seeds, cases) in [("defrag-crash", 2, 4), ("auth-member-crash", 6, 9)] {
+        let plans: Vec<_> = plans(name).take(12).collect();
+        for window in plans.windows(seeds) {
+            let mut covered = BTreeSet::new();
+            for pair in window.iter().flat_map(|plan| plan.steps.windows(2)) {
+                if let Action::Arm(arm) = &pair[0].action {
+                    let is_learner =
+                        matches!(pair[1].action, Action::MemberAdd { learner: true, .. });
+                    covered.insert((arm.kill_stage().unwrap().name, is_learner));
+                }
+            }
+            assert_eq!(covered.len(), cases, "{covered:?}");
+        }
+    }
+}
+
+#[test]
+fn an_invalid_stage_is_rejected() {
+    for (fields, why) in [
+        ("stage = 'before-cpy'", "did you mean \"before-copy\""),
+        ("stage = []", "the array is empty"),
+        (
+            "stage = ['before-copy', 'before-wal']",
+            "different operations",
+        ),
+        ("stage = 'before-copy', hit = 2", "remove it or \"hit\""),
+    ] {
+        let text = format!(
+            "name = 's'\ntitle = 'S'\nstep = [{{ do = 'arm', fault = 'f', act = 'kill', {fields} }}]"
+        );
+        let error = Scenario::parse("s.toml", &text).unwrap_err().to_string();
+        assert!(error.contains(why), "{error}");
     }
 }
 
@@ -161,7 +197,7 @@ fn auth_member_add_gives_the_new_member_clients() {
                 .collect::<Vec<_>>()
         };
         for member in ["m1", "m2", "m3", "m4"] {
-            assert_eq!(of(member), ["alice", "bob"]);
+            assert_eq!(of(member), ["alice", "bob", "root"]);
         }
     }
 }
@@ -198,7 +234,7 @@ fn expected_verdicts_match_the_measurements_on_each_release() {
     let in_early_3_5 = format!(
         "{in_3_4_23} corrupt-compacted auth-member-add auth-stale-permissions defrag-crash rolling-restore"
     );
-    let in_3_5_5 = format!("{in_early_3_5} compact-hash-resume corrupt-alarm");
+    let in_3_5_5 = format!("{in_early_3_5} auth-member-crash compact-hash-resume corrupt-alarm");
     let in_3_5_1 =
         format!("{in_early_3_5} apply-crash lease-negative lease-revoked reads-given-up wal-crash");
     let in_3_4_23 = format!("{in_3_4_23} corrupt-compacted isolated-member locks rolling-restore");

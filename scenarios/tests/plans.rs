@@ -130,9 +130,9 @@ fn invalid_overrides_are_rejected() {
         "--set cluster.snapshot_count=many: expected a value of type integer; the current value is 100000",
     );
     set_refused(
-        "steps.8.after_us",
+        "steps.11.after_us",
         "1",
-        "--set steps.8.after_us=1: \"8\" is not in steps; allowed: 1 to 7, or *",
+        "--set steps.11.after_us=1: \"11\" is not in steps; allowed: 1 to 10, or *",
     );
     set_refused(
         "seed",
@@ -140,9 +140,9 @@ fn invalid_overrides_are_rejected() {
         "--set seed=3: \"seed\" identifies the plan and cannot be set",
     );
     set_refused(
-        "steps.1.action.target",
+        "steps.2.action.target",
         "{ member = \"m9\" }",
-        "plan: step 1 (defragment): m9 is not a member at this step",
+        "plan: step 2 (defragment): m9 is not a member at this step",
     );
     set_refused(
         "traffic.clients.1.user",

@@ -23,6 +23,7 @@ enum Control {
 fn control_for(action: &Action) -> Option<Control> {
     Some(match action {
         Action::Kill { .. } | Action::PowerCycle { .. } => Control::Kill,
+        Action::Arm(arm) if arm.kill_stage().is_some() => Control::Kill,
         Action::Terminate { .. } | Action::RollingRestart { .. } => Control::Stop,
         Action::Pause { .. } => Control::Pause,
         Action::BlackholeMember { .. } => Control::Partition,
@@ -223,6 +224,7 @@ mod tests {
     #[test]
     fn a_scenario_is_skipped_for_each_missing_command() {
         assert_eq!(fit("", "random-kills").0, [""; 0]);
+        assert_eq!(fit("", "defrag-crash").0, [""; 0]);
         let reasons = fit("", "partitions").0.join("; ");
         for key in ["`partition`", "`slow`", "`reset`"] {
             assert!(reasons.contains(key), "{reasons}");

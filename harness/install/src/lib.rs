@@ -73,7 +73,9 @@ pub use self::names::{Wanted, exact_spec, parse_version, releases};
 pub use self::own_hash::own_sha256;
 #[doc(hidden)]
 pub use self::probe::version_of;
-pub use self::probe::{has_gofail, is_wrapper, output_of, release_among, sha256_of};
+pub use self::probe::{
+    counts_failpoint, has_gofail, is_wrapper, output_of, release_among, sha256_of,
+};
 pub use self::store::{Resolved, Store};
 
 /// The environment variable that overrides the base URL of release archives.

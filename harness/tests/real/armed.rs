@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::support::{Gauntlet, TestDir, dir_of, processes_naming, text};
+use crate::support::{GAUNTLET, Gauntlet, TestDir, dir_of, processes_naming, text};
 
 /// Runs a scenario on etcd 3.5.16, and asserts that its run has this exit code and verdict.
 fn comes_to(scenario: &Path, code: i32, verdict: &str) -> serde_json::Value {
@@ -20,6 +20,45 @@ fn comes_to(scenario: &Path, code: i32, verdict: &str) -> serde_json::Value {
     let (mut lines, actual) = gauntlet.run(&args);
     assert_eq!((actual, &lines[0]["verdict"]), (code, &verdict.into()));
     lines.remove(0)
+}
+
+/// Runs a scenario on a sound store, and counts the completed fault records of an action.
+fn count_records(scenario: &str, store: &str, seed: u64, action: &str) -> usize {
+    let gauntlet = Gauntlet::new();
+    let line = gauntlet.run_sound(&[scenario, "--store", store, "--seed", &seed.to_string()]);
+    let faults = text(&dir_of(&line).join("faults.jsonl"));
+    let records = faults
+        .lines()
+        .map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap());
+    records
+        .filter(|record| record["action"] == action && record["phase"] == "end")
+        .count()
+}
+
+#[test]
+#[ignore = "needs etcd releases"]
+fn every_stage_is_hit_and_survived() {
+    for store in ["embedded", "etcd@3.7.4"] {
+        for (scenario, seeds) in [("defrag-crash", 2), ("auth-member-crash", 6)] {
+            for seed in 0..seeds {
+                assert_eq!(
+                    count_records(scenario, store, seed, "hit"),
+                    2,
+                    "{scenario} on {store}, seed {seed}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_store_that_cannot_be_armed_is_killed_all_the_same() {
+    let store = format!("cmd:'{GAUNTLET}' store {{etcd_flags}}");
+    for scenario in ["defrag-crash", "auth-member-crash"] {
+        // Two kills stand in for stages, and one is a step of its own.
+        assert_eq!(count_records(scenario, &store, 1, "kill"), 3, "{scenario}");
+    }
 }
 
 fn is_found_only_in_3_5_1(bug: &str, scenario: &str) {
@@ -51,6 +90,7 @@ fn skipping_a_fix_brings_its_bug_back_and_is_reported_as_planted() {
     for (scenario, store, bug) in [
         ("auth-member-add", "etcd@3.5.16", "14571"),
         ("auth-member-add", "etcd@3.4.23", "14571"),
+        ("auth-member-crash", "etcd@3.5.16", "14571"),
         ("defrag-crash", "etcd@3.5.16", "14685"),
     ] {
         let gauntlet = Gauntlet::new();

@@ -39,6 +39,11 @@ fn a_member_added_while_auth_is_on_is_caught_and_reported() {
 }
 
 #[test]
+fn a_crash_during_an_addition_with_auth_on_is_caught_and_reported() {
+    assert_is_caught_and_reported("14571", "auth-member-crash");
+}
+
+#[test]
 fn a_learner_is_seen_to_catch_up_while_auth_is_on() {
     let scenario = r#"
 name = "learner-with-auth"

@@ -92,7 +92,7 @@ fn of_kind(
             None
         }
         Guarantee::Live => not_recovered(recorded, check),
-        Guarantee::AuthConsistent => auth(recorded, finding),
+        Guarantee::AuthConsistent => auth(recorded, finding, &check.findings),
         Guarantee::Converges => differ(recorded, violation, kind),
         Guarantee::Durable => lost(finding, kind),
         Guarantee::Linearizable => answers(recorded, finding, kind),
@@ -206,13 +206,14 @@ fn not_recovered(recorded: &Recorded<'_>, check: &CheckReport) -> Option<String>
     (!names.is_empty()).then(|| format!("{} {did}{wait} after {healed}.", and(names)))
 }
 
-fn auth(recorded: &Recorded<'_>, finding: &Finding) -> Option<String> {
+fn auth(recorded: &Recorded<'_>, finding: &Finding, all: &[Finding]) -> Option<String> {
     let member = sole_member(finding)?;
     let asked = finding.observations.first()?;
     let asked = recorded.run.asked().find(|request| request.id == *asked)?;
     let user = user_of(asked)?;
     let whose = printable(user);
-    let others = others(recorded, &finding.odd);
+    let faulty: Vec<_> = all.iter().flat_map(|finding| finding.odd.clone()).collect();
+    let others = others(recorded, &faulty);
     let refusal = super::requests::refusal(&asked.outcome);
     Some(match asked.purpose {
         _ if refusal.contains("invalid auth token") => {

@@ -4,6 +4,7 @@ use failpoints::trace::{Act, Edge, Returns};
 use serde::{Deserialize, Serialize};
 
 use super::Target;
+use super::stages::Stage;
 use crate::draw::{HOUR, MS, Unit};
 use crate::field::Field;
 use crate::fields::Fields;
@@ -72,14 +73,24 @@ pub enum Binding<'a> {
 
 impl Arm {
     pub(super) fn read(f: &mut Fields<'_, '_>) -> Self {
-        let (target, fault) = (f.target(), f.string("fault"));
-        let (at, point) = place(f);
+        let stage = Stage::read(f);
+        let target = match stage {
+            Some(stage) => f.target_or(stage.target),
+            None => f.target(),
+        };
+        let fault = f.string("fault");
+        let (at, point) = match stage {
+            Some(stage) => place_of_stage(f, stage),
+            None => place(f),
+        };
         let act = f.kind("act", &ACTS);
-        let hit = f.count("hit", 1..=1_000_000, 1);
+        let hit = f.count("hit", 1..=1_000_000, stage.map_or(1, |stage| stage.hit));
         // By default, `skip` and `report` fire on every hit, and the others once.
         let always = matches!(act, Some("skip" | "report"));
         let times = f.count("times", 0..=1_000_000, u64::from(!always));
-        let called_from = f.optional("called_from");
+        let called_from = f
+            .optional("called_from")
+            .or_else(|| stage?.called_from.map(str::to_owned));
         if called_from.is_some() && at.is_none() {
             f.problem("\"called_from\" requires \"symbol\" or \"call\"");
         }
@@ -179,6 +190,25 @@ fn act(f: &mut Fields<'_, '_>, kind: &str) -> Act {
     }
 }
 
+fn place_of_stage(f: &mut Fields<'_, '_>, stage: &Stage) -> (Option<Place>, Option<String>) {
+    for name in [
+        "symbol",
+        "call",
+        "path",
+        "point",
+        "edge",
+        "called_from",
+        "hit",
+    ] {
+        if f.take(name).is_some() {
+            f.problem(format!(
+                "\"stage\" is a whole location; remove it or {name:?}"
+            ));
+        }
+    }
+    (Some(stage.place()), Some(stage.point.to_owned()))
+}
+
 /// Reads the fault's location: a function or system call, a failpoint, or both.
 fn place(f: &mut Fields<'_, '_>) -> (Option<Place>, Option<String>) {
     let symbol = f.take("symbol").map(|field| alternatives(&field));
@@ -213,7 +243,7 @@ fn place(f: &mut Fields<'_, '_>) -> (Option<Place>, Option<String>) {
         _ => {
             f.problem(
                 "set a location: either \"symbol\", a function, or \"call\", a system call; and \"point\", \
-                 a failpoint, if there is one",
+                 a failpoint, if there is one; or only \"stage\"",
             );
             None
         }

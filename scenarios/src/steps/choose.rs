@@ -20,6 +20,17 @@ impl Fields<'_, '_> {
         self.choose(&field, "target", name)
     }
 
+    /// Like [`Self::target`], for a step whose target is optional.
+    pub(super) fn target_or(&mut self, default: &str) -> Target {
+        if self.take("target").is_some() {
+            return self.target();
+        }
+        let name = self.binding();
+        let target = self.draft.find(default, name.as_deref());
+        self.bind(name, &target);
+        target
+    }
+
     /// Reads a step's optional second target, such as the `to` field of a network fault.
     pub(super) fn others(&mut self, name: &'static str) -> Option<Target> {
         let field = self.take(name)?;

@@ -128,6 +128,7 @@ impl Source {
                 let mut to = transaction.open_table(bucket.table())?;
                 for pair in pairs.by_ref().take(CHUNK) {
                     let (key, value) = pair?;
+                    fail::fail_point!("copyBeforePut");
                     to.insert(key.value(), value.value())?;
                 }
                 drop(to);

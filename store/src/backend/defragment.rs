@@ -40,6 +40,7 @@ pub(super) fn run(shared: &BackendState) -> Result<(), BackendError> {
     if let Err(error) = fs::rename(&temporary, path) {
         crate::fatal!("failed to rename tmp database", "error": error.to_string());
     }
+    fail_point!("defragAfterRename");
     let reopened = copy::sync_directory(path).and_then(|()| copy::open_database(path));
     match reopened {
         // Only with #20271 can a snapshot have replaced the database in the meantime.

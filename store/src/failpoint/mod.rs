@@ -53,6 +53,13 @@ pub const NAMES: &[&str] = &[
     "beforeProgressIfSync",
     "beforeSendWatchResponse",
     "beforeSyncWatchers",
+    // Stages of operations at which etcd has no failpoint.
+    "applyBeforeAddMember",
+    "applyBeforeRecoverAuth",
+    "beforeCreateWAL",
+    "beforeSendSnapshot",
+    "copyBeforePut",
+    "defragAfterRename",
 ];
 
 /// An error from setting or querying a failpoint. The messages are gofail's.

@@ -161,6 +161,7 @@ fn open(options: &Options, snapshots: &Snapshots) -> anyhow::Result<(Wal, Memory
         if !entries.is_empty() {
             (state.term, state.commit) = (1, entries.len() as u64);
         }
+        fail::fail_point!("beforeCreateWAL");
         let wal = Wal::create(&dir, identity, &entries, &state)?;
         return Ok((
             wal,

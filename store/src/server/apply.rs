@@ -327,6 +327,9 @@ impl Server {
         let (result, context) = if at.index > self.position.index() {
             self.members.discard_assumed();
             let result = self.members.check(change);
+            if matches!(change, ConfChange::Add { .. }) {
+                fail::fail_point!("applyBeforeAddMember");
+            }
             let mut batch = self.batch(at);
             batch.put(Bucket::Cluster, LAST_CHANGE_KEY, &at.index.to_be_bytes());
             match result {
@@ -402,6 +405,7 @@ impl Server {
         self.alarms.reload(&self.backend);
         crate::info!("restored alarm store");
         crate::info!("restoring auth store");
+        fail::fail_point!("applyBeforeRecoverAuth");
         self.auth.restore(&self.backend);
         crate::info!("restored auth store");
         crate::info!("restoring cluster configuration");

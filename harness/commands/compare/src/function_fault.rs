@@ -113,8 +113,8 @@ mod tests {
             (delayed, "delay_threads"),
         ] {
             assert_eq!(
-                [0, 1].map(|step| plan.steps[step].action.name()),
-                [added, "defragment"]
+                [0, 1, 2].map(|step| plan.steps[step].action.name()),
+                [added, "arm", "defragment"]
             );
         }
     }

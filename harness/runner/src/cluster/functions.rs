@@ -68,6 +68,7 @@ pub fn check_faults(plan: &Plan, binary: &Path) -> Result<(), Unfit> {
     };
     for (index, step) in steps {
         match &step.action {
+            Action::Arm(arm) if arm.kill_stage().is_some() => {}
             Action::Arm(arm) => {
                 check_fault(plan, arm, binary).map_err(Unfit::Store)?;
                 check_end(plan, arm, binary).map_err(|why| Unfit::Step(index, why))?;
@@ -136,23 +137,25 @@ fn check_end(plan: &Plan, arm: &Arm, binary: &Path) -> Result<(), String> {
 }
 
 fn check_fault(plan: &Plan, arm: &Arm, binary: &Path) -> Result<(), String> {
-    let symbol = match arm.binding(&plan.store)? {
-        Binding::Place(Place::Symbol { symbol, .. }) => Some(symbol),
-        Binding::Place(_) if arm.called_from.is_some() => None,
-        _ => return Ok(()),
+    let has_functions = match arm.binding(&plan.store)? {
+        Binding::Place(Place::Symbol { .. }) => true,
+        Binding::Place(Place::Syscall { .. }) => arm.called_from.is_some(),
+        Binding::Point(_) => false,
     };
     // After a swap, members may run a different binary.
-    if !plan.swaps.is_empty() {
+    if !has_functions || !plan.swaps.is_empty() {
         return Ok(());
     }
-    let find = || {
-        let symbols = of(binary)?;
-        if let Some(symbol) = symbol {
-            first(&symbols, symbol)?;
-        }
-        arm.called_from
-            .iter()
-            .try_for_each(|from| symbols.return_addresses(from).map(drop))
-    };
-    find().map_err(|error: SymbolError| format!("{:?} cannot be armed: {error}", arm.fault))
+    find_functions(arm, binary).map_err(|error| format!("{:?} cannot be armed: {error}", arm.fault))
+}
+
+/// Checks that a binary has the functions that a fault names.
+pub(super) fn find_functions(arm: &Arm, binary: &Path) -> Result<(), SymbolError> {
+    let symbols = of(binary)?;
+    if let Some(Place::Symbol { symbol, .. }) = &arm.at {
+        first(&symbols, symbol)?;
+    }
+    arm.called_from
+        .iter()
+        .try_for_each(|from| symbols.return_addresses(from).map(drop))
 }

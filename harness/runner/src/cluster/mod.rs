@@ -45,6 +45,7 @@ mod settings;
 mod shrink;
 pub mod sparse;
 mod stacks;
+mod stages;
 mod starved;
 mod template;
 pub(crate) mod tls;

@@ -49,7 +49,7 @@ impl Point {
         let terms = terms(arm)?;
         let start = Instant::now();
         loop {
-            match gofail.set(name, &terms).await {
+            match ensure_set(&gofail, name, &terms).await {
                 Ok(()) => break,
                 Err(GofailError::Unreachable { .. })
                     if start.elapsed() < STARTUP_LIMIT && process.is_running() =>
@@ -87,6 +87,29 @@ impl Point {
             None => Ok(()),
         }
     }
+}
+
+/// Sets a failpoint, unless [`preset`] has done so. Setting it again would discard its hits.
+async fn ensure_set(gofail: &Gofail, name: &str, terms: &Terms) -> Result<(), GofailError> {
+    if gofail.get(name).await? == Some(terms.to_string()) {
+        return Ok(());
+    }
+    gofail.set(name, terms).await
+}
+
+/// Adds a fault's failpoint to the environment of a process, which may reach it before a request could set it.
+pub(super) fn preset(
+    name: &str,
+    arm: &Arm,
+    envs: &mut Vec<(OsString, OsString)>,
+) -> anyhow::Result<()> {
+    const VARIABLE: &str = "GOFAIL_FAILPOINTS";
+    let setting = format!("{name}={}", terms(arm)?);
+    match envs.iter_mut().rfind(|(variable, _)| variable == VARIABLE) {
+        Some((_, list)) => list.push(format!(";{setting}")),
+        None => envs.push((VARIABLE.into(), setting.into())),
+    }
+    Ok(())
 }
 
 /// Translates a fault into gofail terms: off until hit number `hit`, then active for `times` hits.

@@ -129,6 +129,7 @@ impl Cluster {
         let recording = self.prepare_recording(name, member).await;
         let mut pending = std::mem::take(&mut member.armed_at_start);
         pending.retain(PendingArm::is_wanted);
+        self.preset_points(&pending, &mut spec.envs)?;
         let is_paused = !pending.is_empty()
             || recording.is_some()
             || inner.tracing.reach.is_some()

@@ -1,6 +1,7 @@
 //! Arms faults inside members' processes: resolves functions to addresses and manages one tracer per process.
 
 use std::collections::HashSet;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -238,13 +239,15 @@ impl Tracing {
             .await?;
         let tracer = self.tracers.of(process).await?;
         let mut events = tracer.events();
-        tracer.arm(arm).await?;
+        let id = tracer.arm(arm).await?;
         let hits = Arc::clone(&self.planted_hits);
         let (member, recorder) = (member.to_owned(), recorder.clone());
         tokio::spawn(async move {
             loop {
                 match events.recv().await {
-                    Ok(Event::Hit { acted: true, .. }) => {
+                    Ok(Event::Hit {
+                        arm, acted: true, ..
+                    }) if arm == id => {
                         hits.fetch_add(1, Ordering::Relaxed);
                     }
                     Ok(Event::TracerEnded) => return recorder.fail(tracer_killed(&member)),
@@ -459,7 +462,21 @@ impl Cluster {
         self.of(name, |member| member.running.is_some()).await == Some(true)
     }
 
-    /// Arms faults in a process that was started paused, and resumes it. Only a running process can set a failpoint.
+    /// Adds the failpoints of these faults to the environment of the process that they wait for.
+    pub(super) fn preset_points(
+        &self,
+        pending: &[PendingArm],
+        envs: &mut Vec<(OsString, OsString)>,
+    ) -> anyhow::Result<()> {
+        for PendingArm { arm, .. } in pending {
+            if let Ok(Binding::Point(point)) = arm.binding(&self.inner.options.store) {
+                points::preset(point, arm, envs)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Arms faults in a process that was started paused, and resumes it. Only a running process reports a failpoint's hits.
     pub(super) async fn arm_and_resume(
         &self,
         name: &str,

@@ -83,7 +83,8 @@ impl Nemesis {
             None
         };
         self.note_begin(step);
-        let result = match Box::pin(self.act(step.index, action, targets)).await {
+        let operation = Box::pin(self.act(step.index, action, targets));
+        let result = match self.with_pending_kills(action, targets, operation).await {
             Err(error) if self.has_unknown_outcome(step) => Ok(format!(
                 "a fault interrupted it, so its outcome is unknown: {error:#}"
             )),

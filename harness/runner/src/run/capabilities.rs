@@ -45,6 +45,17 @@ impl Capability {
         }
     }
 
+    /// Like [`Self::probe`], but remembers the result for the life of the process.
+    pub(crate) fn probe_once(self, launcher: &Path) -> Result<String, String> {
+        static RESULTS: Mutex<BTreeMap<Capability, Result<String, String>>> =
+            Mutex::new(BTreeMap::new());
+        let mut results = RESULTS.lock().unwrap_or_else(PoisonError::into_inner);
+        results
+            .entry(self)
+            .or_insert_with(|| self.probe(launcher))
+            .clone()
+    }
+
     /// Tests the capability by using it, and describes what the test did.
     pub fn probe(self, launcher: &Path) -> Result<String, String> {
         let launcher = launcher.to_owned();
@@ -95,7 +106,9 @@ pub fn needed(plan: &Plan) -> BTreeSet<Capability> {
         needed.insert(Capability::Syscalls);
     }
     for step in &plan.steps {
-        if let Action::Arm(arm) = &step.action {
+        if let Action::Arm(arm) = &step.action
+            && arm.kill_stage().is_none()
+        {
             needed.extend(match arm.binding(&plan.store) {
                 Ok(Binding::Place(Place::Symbol { .. })) => Some(Capability::Symbols),
                 Ok(Binding::Place(Place::Syscall { .. })) => Some(Capability::Syscalls),
@@ -165,18 +178,14 @@ fn missing_failpoints(plan: &Plan) -> Option<String> {
 /// Returns one line for each thing that this machine lacks to run the plan. Each capability is probed once per
 /// process, when a plan first needs it.
 pub fn missing(plan: &Plan, launcher: &Path) -> Vec<String> {
-    static PROBE_RESULTS: Mutex<BTreeMap<Capability, Result<String, String>>> =
-        Mutex::new(BTreeMap::new());
     let mut missing = Vec::from_iter(
         too_few_files(plan)
             .into_iter()
             .chain(missing_endpoint(plan))
             .chain(missing_failpoints(plan)),
     );
-    let mut tried = PROBE_RESULTS.lock().unwrap_or_else(PoisonError::into_inner);
     for capability in needed(plan) {
-        let tried = tried.entry(capability);
-        if let Err(why) = tried.or_insert_with(|| capability.probe(launcher)) {
+        if let Err(why) = capability.probe_once(launcher) {
             missing.push(format!("{}: {why}", capability.name()));
         }
     }

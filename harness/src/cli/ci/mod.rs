@@ -148,7 +148,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         },
     };
     let _held = signals::held();
-    work.run()?;
+    work.run_with(args.suite == SuiteName::Full && args.runs.is_none() && args.time.is_none())?;
     let mut suite = work.suite;
     if hunts && suite.ended.is_none() {
         add_hunt(args, &out_dir, &mut uploader, &mut suite);
@@ -252,12 +252,13 @@ fn add_hunt(args: &Args, out: &Path, uploader: &mut Uploader, suite: &mut Suite)
 
 /// The scenarios of the `smoke` suite: short ones that together cover etcd's subsystems. None needs root, and only the
 /// crash-state workloads need ptrace.
-const SMOKE: [&str; 16] = [
+const SMOKE: [&str; 17] = [
     "steady",
     "random-kills",
     "partitions",
     "defrag-crash",
     "auth-member-add",
+    "auth-member-crash",
     "auth-stale-permissions",
     "watch-progress",
     "clients-leave",

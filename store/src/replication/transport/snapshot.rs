@@ -77,6 +77,7 @@ async fn send_file(links: &Links, message: &eraftpb::Message, path: &Path) -> an
 
 /// Streams the file in chunks. Stops early if the receiver is dropped; the RPC then reports the error.
 fn read(mut file: File, head: Chunk, chunks: &mpsc::Sender<Chunk>) -> std::io::Result<()> {
+    fail::fail_point!("beforeSendSnapshot");
     let (mut size, mut crc) = (0, crc32fast::Hasher::new());
     let mut next = Some(head);
     while let Some(chunk) = next {

@@ -19,7 +19,7 @@ use scenarios::plan::{Action, ConfiguredBy, Operation, Plan, StoreKind, UserPlan
 use scenarios::stores::flags;
 
 use super::shell::{functions_for, member_number, seconds, user_name, word, words};
-use super::steps::{Steps, grant};
+use super::steps::{Steps, grant, kills_in_defragmentation};
 use crate::page::code;
 
 const HEADER: &str = "#!/usr/bin/env bash
@@ -179,7 +179,11 @@ fn cluster(plan: &Plan, violated: &[Guarantee], head_start: u32) -> Vec<String> 
     if violated.contains(&Guarantee::ProcessStaysUp) {
         lines.push("expects_crash=yes".into());
     }
-    if plan.steps.iter().any(|step| step.background) {
+    if plan
+        .steps
+        .iter()
+        .any(|step| step.background || kills_in_defragmentation(&step.action))
+    {
         lines.push(format!("head_start={head_start}"));
     }
     if traffic.preload_keys > 0 {

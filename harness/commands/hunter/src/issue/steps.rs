@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use checker::history::Bytes;
-use scenarios::plan::{Act, Action, Arm, Event, Place, Plan, Shape, Step, Target};
+use scenarios::plan::{Act, Action, Arm, Event, Place, Plan, Shape, StagedOperation, Step, Target};
 
 use super::shell::{member_number, seconds, user_name, word};
 use crate::page::code;
@@ -21,6 +21,8 @@ pub(super) struct Steps {
     pub(super) planned_us: u64,
     /// The aliases of members. The script knows each only by its index.
     aliases: Vec<String>,
+    /// The members to kill during the next defragmentation. A script cannot choose the stage.
+    victims: Option<String>,
 }
 
 impl Steps {
@@ -58,6 +60,21 @@ impl Steps {
         if is_isolation(&step.action) {
             self.lines.push(on_each(&members, "signal STOP $m"));
             return None;
+        }
+        if kills_in_defragmentation(&step.action) {
+            self.victims = Some(members);
+            return waited;
+        }
+        if matches!(step.action, Action::Defragment { .. })
+            && let Some(victims) = self.victims.take()
+        {
+            let in_background = Step {
+                background: true,
+                ..step.clone()
+            };
+            self.lines.push(command(plan, &in_background, &members)?);
+            self.lines.push(on_each(&victims, "stop KILL $m"));
+            return waited;
         }
         let command = command(plan, step, &members)?;
         self.lines.extend((!command.is_empty()).then_some(command));
@@ -121,6 +138,10 @@ impl Steps {
             .push(format!("must find_{role}; named[{index}]=${role}"));
         format!("${{named[{index}]}}")
     }
+}
+
+pub(super) fn kills_in_defragmentation(action: &Action) -> bool {
+    matches!(action, Action::Arm(arm) if arm.kill_stage().is_some_and(|stage| stage.operation == StagedOperation::Defragment))
 }
 
 /// Whether the action cuts members off from all peers, to whom they then look paused.

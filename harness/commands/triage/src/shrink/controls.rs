@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use scenarios::plan::Plan;
+use scenarios::plan::{Action, Plan};
 
 use super::premises::{is_expectation, keeps_premises};
 
@@ -14,12 +14,13 @@ pub(super) fn control_plans(plan: &Plan) -> Vec<(String, Plan)> {
     let mut controls = Vec::new();
     for (index, step) in plan.steps.iter().enumerate() {
         let about = step.action.about();
+        let name = fault_name(&step.action);
         // Without a step that undoes a fault, such as a restart, the end of the run does the same.
         let is_fault = !about.quiet && about.after.is_none() && !is_expectation(step);
-        if !is_fault || !seen.insert(about.name) {
+        if !is_fault || !seen.insert(name) {
             continue;
         }
-        let gone = steps_named(plan, about.name);
+        let gone = steps_named(plan, name);
         let Some(control) = plan.without_steps(&gone) else {
             continue;
         };
@@ -28,9 +29,9 @@ pub(super) fn control_plans(plan: &Plan) -> Vec<(String, Plan)> {
             continue;
         }
         let mut label = if gone.len() == 1 {
-            format!("without the {} (step {})", about.name, index + 1)
+            format!("without the {name} (step {})", index + 1)
         } else {
-            format!("without any {}", about.name)
+            format!("without any {name}")
         };
         if control.steps.len() + gone.len() < plan.steps.len() {
             label += " and what depends on it";
@@ -40,20 +41,28 @@ pub(super) fn control_plans(plan: &Plan) -> Vec<(String, Plan)> {
     controls
 }
 
+/// A kill at a stage counts as a kill, since either could stand in for the other.
+fn fault_name(action: &Action) -> &'static str {
+    match action {
+        Action::Arm(arm) if arm.kill_stage().is_some() => "kill",
+        _ => action.name(),
+    }
+}
+
 fn steps_named(plan: &Plan, name: &str) -> BTreeSet<usize> {
     (0..plan.steps.len())
-        .filter(|&index| plan.steps[index].action.name() == name)
+        .filter(|&index| fault_name(&plan.steps[index].action) == name)
         .collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::search::tests::built_in;
+    use super::super::search::tests::{built_in, two_crashes};
     use super::*;
 
     #[test]
     fn a_control_lacks_every_step_of_its_fault() {
-        let controls = control_plans(&built_in("defrag-crash"));
+        let controls = control_plans(&two_crashes());
         let labels: Vec<_> = controls.iter().map(|(label, _)| label).collect();
         assert_eq!(
             labels,
@@ -63,6 +72,13 @@ mod tests {
             ]
         );
         assert!(steps_named(&controls[0].1, "defragment").is_empty());
+    }
+
+    #[test]
+    fn no_control_keeps_a_kill_at_a_stage() {
+        let controls = control_plans(&built_in("defrag-crash"));
+        assert_eq!(controls.len(), 2);
+        assert!(controls.iter().all(|(_, plan)| plan.stages().is_empty()));
     }
 
     #[test]

@@ -103,12 +103,12 @@ fn only_round(plan: &Plan, rounds: &[Range<usize>], kept: &Range<usize>) -> Opti
 
 #[cfg(test)]
 mod tests {
-    use super::super::search::tests::built_in;
+    use super::super::search::tests::two_crashes;
     use super::*;
 
     #[test]
     fn cuts_keep_one_round_or_what_precedes_the_violation() {
-        let mut plan = built_in("defrag-crash");
+        let mut plan = two_crashes();
         plan.traffic.time_ms = 60_000;
         let onset = Onset {
             steps_begun: 2,

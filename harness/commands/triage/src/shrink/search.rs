@@ -235,6 +235,23 @@ pub(super) mod tests {
         scenarios::plan(&scenarios::find(name).unwrap(), 7, &Default::default()).unwrap()
     }
 
+    pub(in crate::shrink) fn two_crashes() -> Plan {
+        let text = "name = 'two'
+            title = 'Two crashes'
+            traffic = { time = '2200 ms', clients = 3 }
+            step = [
+              { do = 'defragment', after = '600 ms', target = 'm1', background = true },
+              { do = 'kill', after = '10 ms', target = 'm1' },
+              { do = 'restart', after = '200 ms', target = 'm1' },
+              { do = 'defragment', after = '400 ms', target = 'm1' },
+              { do = 'kill', after = '10 ms', target = 'm1' },
+              { do = 'restart', after = '200 ms', target = 'm1' },
+              { do = 'sleep', after = '600 ms' },
+            ]";
+        let scenario = scenarios::Scenario::parse("two.toml", text).unwrap();
+        scenarios::plan(&scenario, 7, &Default::default()).unwrap()
+    }
+
     pub(in crate::shrink) fn smallest_where(plan: &Plan, fails: impl Fn(&Plan) -> bool) -> Plan {
         let mut judge = Simulation::new(&fails, u32::MAX);
         search(plan, None, &mut judge).unwrap();
@@ -254,7 +271,7 @@ pub(super) mod tests {
     #[test]
     fn shrinking_keeps_only_what_the_failure_needs() {
         let mut judge = Simulation::new(&kills_after_defragment, 15);
-        search(&built_in("defrag-crash"), None, &mut judge).unwrap();
+        search(&two_crashes(), None, &mut judge).unwrap();
         assert_eq!(judge.confirmed.len(), 2);
         let least = &judge.confirmed[1];
         assert_eq!(names(least), ["defragment", "kill"]);
@@ -266,7 +283,7 @@ pub(super) mod tests {
     fn a_reduction_that_makes_the_failure_rare_is_undone() {
         let mut judge = Simulation::new(&kills_after_defragment, 100);
         judge.is_reliable = &|plan| plan.steps[0].background && plan.traffic.clients.len() >= 2;
-        search(&built_in("defrag-crash"), None, &mut judge).unwrap();
+        search(&two_crashes(), None, &mut judge).unwrap();
         let least = judge.confirmed.pop().unwrap();
         assert_eq!(names(&least), ["defragment", "kill"]);
         assert_eq!(least.traffic.clients.len(), 2);
@@ -276,7 +293,7 @@ pub(super) mod tests {
     fn the_progress_is_confirmed_when_screening_runs_out_of_time() {
         for (screenings, steps) in [(0, None), (1, Some(4))] {
             let mut judge = Simulation::new(&kills_after_defragment, screenings);
-            let end = search(&built_in("defrag-crash"), None, &mut judge);
+            let end = search(&two_crashes(), None, &mut judge);
             assert!(matches!(end, Err(Stop::OutOfTime)));
             assert_eq!(judge.confirmed.pop().map(|plan| plan.steps.len()), steps);
         }

@@ -18,7 +18,7 @@ use checker::verdict::{Exit, Guarantee};
 use indicatif::{ProgressBar, ProgressStyle};
 use reports::quoted;
 use reports::suite::{self, Control, Outcome as Rating, Run, Store, Suite};
-use scenarios::plan::StoreKind;
+use scenarios::plan::{STAGES, StoreKind};
 use scenarios::{Overrides, Scenario, bugs};
 
 use crate::campaign::exit_code::exit_of;
@@ -78,6 +78,12 @@ type Next<'a> = (Option<usize>, Cell<'a>);
 
 impl<'a> Work<'a> {
     pub fn run(&mut self) -> anyhow::Result<()> {
+        self.run_with(false)
+    }
+
+    /// Like [`Self::run`]. With `covers_stages`, a scenario gets further runs until each of its stages has had its turn.
+    #[doc(hidden)]
+    pub fn run_with(&mut self, covers_stages: bool) -> anyhow::Result<()> {
         let planned = self.planned()?;
         let embedded = subject::resolve(EMBEDDED, &[], &mut |_| {})?;
         let scenario = scenarios::find(CONTROL.1)?;
@@ -91,7 +97,14 @@ impl<'a> Work<'a> {
             scenario: CONTROL.1.into(),
             ..Control::default()
         };
-        self.board.all = runs * planned.len() as u64;
+        let mut for_stages = Vec::new();
+        if covers_stages {
+            for (index, planned) in planned.iter().enumerate() {
+                let needed = runs_for_all_stages(planned.cell.scenario)?;
+                for_stages.extend((runs..needed).map(|number| (number, index)));
+            }
+        }
+        self.board.all = runs * planned.len() as u64 + for_stages.len() as u64;
 
         let (out, until, first_seed) = (self.out, self.until, self.first_seed);
         let control = |number: u64| {
@@ -132,6 +145,11 @@ impl<'a> Work<'a> {
         let further = (runs..).take_while(|_| in_time()).flat_map(of_all);
         let further = further.take_while(|_| in_time());
         let all = std::iter::once(control(0)).chain((0..runs).flat_map(of_all));
+        let all = all.chain(
+            for_stages
+                .into_iter()
+                .map(|(number, index)| usual(number, index)),
+        );
         if self.suite.ended.is_none() {
             self.execute(jobs, all.chain(further), &can_repeat)?;
         }
@@ -297,6 +315,18 @@ impl<'a> Work<'a> {
         }
         self.board.notice(&line);
     }
+}
+
+/// The number of consecutive seeds after which a scenario's stages repeat. No list is longer than the table of stages.
+fn runs_for_all_stages(scenario: &Scenario) -> Result<u64, scenarios::Error> {
+    let stages =
+        |seed| scenarios::plan(scenario, seed, &Overrides::default()).map(|plan| plan.stages());
+    let first = stages(0)?;
+    let mut runs = 1;
+    while runs < STAGES.len() as u64 && stages(runs)? != first {
+        runs += 1;
+    }
+    Ok(runs)
 }
 
 /// The error for a `--bug` that would have no effect, because none of the chosen scenarios reproduces the bug.
@@ -488,5 +518,31 @@ impl ProgressDisplay {
     #[doc(hidden)]
     pub fn notice(&self, line: &str) {
         self.bar.suspend(|| errln!("{}", printable(line)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_scenarios_with_lists_of_stages_need_further_runs() {
+        for (name, runs) in [
+            ("random-kills", 1),
+            ("defrag-crash", 2),
+            ("auth-member-crash", 6),
+        ] {
+            assert_eq!(
+                runs_for_all_stages(&scenarios::find(name).unwrap()).unwrap(),
+                runs
+            );
+        }
+    }
+
+    #[test]
+    fn the_embedded_store_has_a_failpoint_for_every_stage() {
+        for stage in &STAGES {
+            assert!(store::failpoint::NAMES.contains(&stage.point), "{stage:?}");
+        }
     }
 }

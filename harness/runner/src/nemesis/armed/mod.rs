@@ -1,6 +1,7 @@
 //! Arms faults in a process, follows their hits, and disarms them.
 
 mod delays;
+mod fallback;
 mod held_time;
 
 use std::collections::BTreeMap;
@@ -17,6 +18,7 @@ use scenarios::plan::{Act, Arm};
 use tokio::sync::{Mutex, oneshot, watch};
 use tokio::task::JoinHandle;
 
+use self::fallback::PendingKill;
 use self::held_time::HeldTime;
 use super::Nemesis;
 use crate::cluster::{Armed, Happening, Happenings, hold_time, tracer_killed};
@@ -55,6 +57,8 @@ struct Fault {
     /// The functions of `delay_threads` steps, and whether a thread was held in each.
     functions: BTreeMap<String, bool>,
     armed: Vec<WatchedFault>,
+    /// Kills whose stage could not be armed.
+    pending_kills: Vec<PendingKill>,
     /// How many threads that the fault held have resumed or exited.
     released: u64,
     /// Hits that triggered the fault in the whole run.
@@ -94,6 +98,7 @@ impl Nemesis {
             fault.holds_threads = holds_threads;
             fault.acted_since = 0;
             fault.killed.clear();
+            fault.pending_kills.clear();
             std::mem::take(&mut fault.armed)
         };
         self.disarm_and_drain(before).await
@@ -124,7 +129,12 @@ impl Nemesis {
             .await?;
         let (mut took, mut later) = (Duration::ZERO, Vec::new());
         let cluster = self.admin.cluster();
+        let mut has_fallback = false;
         for target in targets {
+            let Some(arm) = &self.locate_or_defer(step, arm, target).await? else {
+                has_fallback = true;
+                continue;
+            };
             let (result, armed) = oneshot::channel();
             let armed = if cluster.is_running(target).await {
                 let armed_now = cluster.arm(target, arm).await?;
@@ -150,7 +160,10 @@ impl Nemesis {
             };
             self.add_watched(&arm.fault, watched).await;
         }
-        Ok(if later.is_empty() {
+        Ok(if has_fallback {
+            "the stage cannot be armed here, so the kill comes while the operation is in flight"
+                .into()
+        } else if later.is_empty() {
             format!("armed within {} us", took.as_micros())
         } else {
             format!("to be armed at the next start of {}", later.join(", "))
@@ -164,6 +177,7 @@ impl Nemesis {
                 .get_mut(name)
                 .ok_or_else(|| anyhow!("{name:?} was not armed"))?;
             fault.is_armed = false;
+            fault.pending_kills.clear();
             (std::mem::take(&mut fault.armed), fault.acted_since)
         };
         self.disarm_and_drain(armed).await?;
