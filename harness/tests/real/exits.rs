@@ -400,3 +400,29 @@ fn a_store_that_never_serves_gets_a_verdict() {
         "does not listen",
     );
 }
+
+#[test]
+#[ignore = "needs etcd releases"]
+fn a_member_that_its_own_flags_lock_out_is_inconclusive() {
+    let cases = [
+        ("cluster = { members = 1, tls = true, flags = ['--client-cert-auth'] }", "unknown authority"),
+        ("cluster = { members = 2, tls = true, flags = ['--peer-cert-allowed-cn=nobody'] }", "check --peer-cert-allowed-cn"),
+        (
+            "cluster = { members = 1, tls = true, member = [{ name = 'm2', flags = ['--peer-cert-allowed-cn=nobody'] }] }
+            step = [{ do = 'member_add' }]",
+            "check --peer-cert-allowed-cn",
+        ),
+    ];
+    std::thread::scope(|scope| {
+        for (fields, expected) in cases {
+            scope.spawn(move || {
+                let gauntlet = Gauntlet::new();
+                let scenario = format!(
+                    "name = 's'\ntitle = 'S'\ntraffic = {{ clients = 1, rate = 10 }}\n{fields}"
+                );
+                std::fs::write(gauntlet.out.path().join("s.toml"), scenario).unwrap();
+                expect(&gauntlet, "run s.toml --store etcd@3.5.16", 2, expected);
+            });
+        }
+    });
+}

@@ -14,11 +14,12 @@ use install::failure_cause::is_flag_error;
 use scenarios::plan::{Plan, StoreKind};
 
 use super::{Driven, RunOptions, put_away_judged};
-use crate::cluster::{Cluster, MemberEnded, MemberExit, Waits};
+use crate::cluster::{MemberEnded, MemberExit, Waits};
 use crate::judging::StoredRun;
 use crate::nemesis::Nemesis;
 use crate::system::usage::{Usage, usage};
 use crate::workload::admin::Admin;
+use crate::workload::misconfiguration;
 use crate::workload::setup::Unresponsive;
 use crate::workload::wind_down::{LIVENESS_LIMIT, enter};
 
@@ -138,7 +139,10 @@ async fn record(
         let why = error.to_string();
         match record_hang(admin, plan, waits, unresponsive).await? {
             Some(doubt) => (FaultAction::Run.name(), format!("{why}; {doubt}")),
-            None => return Ok(why),
+            None => {
+                enter(admin, Phase::Stop).await?;
+                return Ok(why);
+            }
         }
     } else if error.is::<BlockedSetup>() {
         (FaultAction::Run.name(), error.to_string())
@@ -157,8 +161,7 @@ async fn record(
 /// Whether an exit can be a sound store's response to its command line or environment. A fatal line cannot if gauntlet
 /// chose all of those.
 fn may_be_misconfigured(exit: &MemberExit, plan: &Plan) -> bool {
-    let is_setting =
-        |variable: &String| variable.starts_with("ETCD_") && !variable.starts_with("ETCD_VERIFY=");
+    let is_setting = |variable: &String| misconfiguration::is_etcd_setting(variable);
     let has_own_settings = plan.store.kind == StoreKind::Command
         || !plan.cluster.flags_of(&exit.event.member).is_empty()
         || plan.cluster.env_of(&exit.event.member).any(is_setting);
@@ -187,7 +190,7 @@ async fn record_hang(
     });
     cluster.mark_hung(member).await;
     cluster.mark_unserved_hung().await;
-    let doubt = find_doubt(cluster, plan, waits, member).await?;
+    let doubt = find_doubt(admin, plan, waits, member).await?;
     if doubt.is_none() {
         cluster.record_exhaustion().await?;
         admin.recorder().observe(hang).await?;
@@ -196,11 +199,12 @@ async fn record_hang(
 }
 
 async fn find_doubt(
-    cluster: &Cluster,
+    admin: &Admin,
     plan: &Plan,
     waits: &Waits,
     member: &str,
 ) -> anyhow::Result<Option<String>> {
+    let cluster = admin.cluster();
     let names = cluster.names().await;
     for name in &names {
         if let Err(exit) = cluster.ensure_alive(name).await {
@@ -209,6 +213,9 @@ async fn find_doubt(
         if !cluster.is_running(name).await {
             return Ok(Some(format!("{name} is not running")));
         }
+    }
+    if let Some(doubt) = misconfiguration::describe_doubt(admin, plan, member).await? {
+        return Ok(Some(doubt));
     }
     // A command can name a wrong client port, and one for several members wrong peers.
     if plan.store.kind == StoreKind::Command {

@@ -5,6 +5,7 @@ pub mod admin;
 pub(crate) mod content;
 pub(crate) mod free_space;
 pub(crate) mod hangs;
+pub(crate) mod misconfiguration;
 mod pages;
 pub(crate) mod preload;
 pub mod sampler;

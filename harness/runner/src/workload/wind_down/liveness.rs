@@ -15,6 +15,7 @@ use super::{LIVENESS_LIMIT, ROUND};
 use crate::workload::admin::{Admin, Responsiveness};
 use crate::workload::free_space::{is_over_quota, make_room};
 use crate::workload::hangs::has_timed_out;
+use crate::workload::misconfiguration::ensure_added_members_serve;
 
 /// How long a store may keep rejecting writes with NOSPACE after space was freed.
 const FULL_LIMIT: Duration = Duration::from_secs(3);
@@ -35,6 +36,7 @@ struct Probe {
 pub async fn ask_liveness(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
     let start = Instant::now();
     let waits = admin.cluster().waits().await;
+    Box::pin(ensure_added_members_serve(admin, plan)).await?;
     let failed = probe_voters(admin, plan, start).await?;
     let members = admin.cluster().names().await;
     // Without Status, the probes above are the evidence that a member has caught up.
