@@ -26,6 +26,8 @@ pub use crate::known::{
 use std::collections::{BTreeMap, BTreeSet};
 
 use self::decision::{Evidence, Explained, RunGap, decide, decide_check};
+#[doc(hidden)]
+pub use self::planned::failure_reason;
 use self::rest::{RejudgedFinding, Rest};
 use crate::checks;
 use crate::history::{Purpose, Request, SCHEMA_MAJOR, SCHEMA_MINOR};

@@ -147,7 +147,13 @@ pub(crate) fn describe_triggers(plan: &Plan, spans: &mut [FaultSpan<'_>]) {
     }
 }
 
-fn describe_trigger(plan: &Plan, arm: &Arm) -> String {
+/// Where an armed fault fires, such as `in backend.defragdb`.
+pub(crate) fn describe_place(plan: &Plan, arm: &Arm) -> String {
+    let (preposition, place) = place_with_preposition(plan, arm);
+    format!("{preposition} {place}")
+}
+
+fn place_with_preposition(plan: &Plan, arm: &Arm) -> (&'static str, String) {
     let is_failpoint = matches!(arm.binding(&plan.store), Ok(Binding::Point(_)));
     let (preposition, place) = match arm.at.as_ref().filter(|_| !is_failpoint) {
         Some(
@@ -175,7 +181,11 @@ fn describe_trigger(plan: &Plan, arm: &Arm) -> String {
         .called_from
         .iter()
         .map(|caller| format!(", called from {caller}"));
-    let place = place + &String::from_iter(caller);
+    (preposition, place + &String::from_iter(caller))
+}
+
+fn describe_trigger(plan: &Plan, arm: &Arm) -> String {
+    let (preposition, place) = place_with_preposition(plan, arm);
     match &arm.act {
         Act::Kill => format!("killed {preposition} {place}"),
         Act::Hold { .. } => format!("held {preposition} {place}"),

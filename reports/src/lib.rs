@@ -76,13 +76,13 @@ pub use page::{PAGE_BYTES_MAX, html, html_with, html_with_segments};
 #[doc(hidden)]
 pub use story::focus;
 pub use story::{
-    Bug, Context, ContextEvent, Guarantees, Part, Proof, RaftState, RaftStates, Relevance, Request,
-    Story, store_of,
+    Bug, Context, ContextEvent, Crash, CrashKind, FailedStep, Guarantees, Landing, Operation, Part,
+    Proof, RaftState, RaftStates, Relevance, Request, Story, store_of,
 };
 #[doc(hidden)]
 pub use story::{DatabaseEvidence, WrongWrite};
 pub use text::{Text, fit_list, wrap, wrap_words};
-pub use witness::{checks_text, terminal_text, witness_text};
+pub use witness::{checks_text, steps_text, terminal_text, witness_text};
 
 use checker::history::words::printable;
 use checker::run::Run;

@@ -25,6 +25,7 @@ pub fn terminal_text<'s>(story: &'s Story, report: &str, again: &str) -> Text<'s
         write_story(&mut text, story);
         text.end();
     }
+    write_steps(&mut text, story);
     text.list_row("Not covered", &story.not_covered);
     if !report.is_empty() {
         text.path_row("Report", report);
@@ -34,6 +35,23 @@ pub fn terminal_text<'s>(story: &'s Story, report: &str, again: &str) -> Text<'s
         text.command_row(if is_failure { "Reproduce" } else { "Run again" }, again);
     }
     text
+}
+
+/// Renders where a run's crashes landed and which step failed, for a run whose summary is not printed.
+#[doc(hidden)]
+pub fn steps_text(story: &Story) -> Text<'_> {
+    let mut text = Text::of(story, TERMINAL);
+    write_steps(&mut text, story);
+    text
+}
+
+fn write_steps(text: &mut Text<'_>, story: &Story) {
+    for (index, line) in story.crash_lines().iter().enumerate() {
+        text.row(if index == 0 { "Crashes" } else { "" }, line);
+    }
+    if let Some(line) = story.failed_step_line() {
+        text.row("Plan", &line);
+    }
 }
 
 fn write_pass(text: &mut Text<'_>, story: &Story) {
@@ -235,6 +253,7 @@ pub fn witness_text(report: &Report<'_>, story: &Story) -> String {
     let recorded = Recorded::new(report);
     let mut text = Text::of(story, LOG).whole();
     write_story(&mut text, story);
+    write_steps(&mut text, story);
     text.end();
     head(&mut text, &recorded, story.requests);
     text.line("Checks");

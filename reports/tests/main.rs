@@ -4,6 +4,7 @@ mod browse;
 mod comparison;
 mod context;
 mod coverage;
+mod crashes;
 mod long_run;
 mod pages;
 mod suite;

@@ -124,6 +124,7 @@ pub const SCHEMA_MAJOR: u32 = 1;
 ///   `bumped_revision`, `repaired` and `read_flipped_bits`.
 /// * 1.13: the effects `defect`, `read_files`, `unread_files`, `stored_revisions` and `logs_snapshots`, a crash's whole
 ///   first stack in `last_lines`, and `damaged_members` and `early_end` in the verdict's `options`.
+/// * 1.14: `crashes` and `failed_steps` in the story's `guarantees`.
 ///
 /// `plan.toml` has its own version. It has rounds from 1.5, `under_test` and `limits` from 1.7, `more_rounds` from 1.8,
 /// and crash states from 1.9. From 1.10 it has the event `writes`, `delay_threads`, `restore_options`,
@@ -133,7 +134,7 @@ pub const SCHEMA_MAJOR: u32 = 1;
 /// `results.json` has its own version too. It has `scope` and `comparison` from 1.1, `lines` and `related` from 1.2,
 /// `not_checked`, `allowance` and `by_design` from 1.3, and `strict_searches` from 1.4. From 1.5, a comparison has
 /// `runs`, `failures`, `time_uses` and `line_counts`.
-pub const SCHEMA_MINOR: u32 = 13;
+pub const SCHEMA_MINOR: u32 = 14;
 
 pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()

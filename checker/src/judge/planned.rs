@@ -98,6 +98,15 @@ impl StepResults {
     }
 }
 
+/// The first line of a failed step's detail, without the words that introduce the further lines.
+#[doc(hidden)]
+pub fn failure_reason(detail: &str) -> &str {
+    let first = detail.lines().next().unwrap_or_default();
+    first
+        .trim_end_matches(':')
+        .trim_end_matches("; its last log lines")
+}
+
 /// Whether the segment ends while faults may be active.
 fn is_within_round(run: &Run<'_>) -> bool {
     run.boundary().is_some_and(|boundary| !boundary.healed)
@@ -132,11 +141,7 @@ impl PlanProgress {
 
     fn failure_finding(&self) -> Option<Finding> {
         let mut lines = self.failures.iter().flat_map(|why| why.lines());
-        // A colon introduces the further lines, which a title lacks.
-        let first = lines
-            .next()?
-            .trim_end_matches(':')
-            .trim_end_matches("; its last log lines");
+        let first = failure_reason(lines.next()?);
         let title = match self.failed_steps {
             1 => format!("a step of the plan failed: {first}"),
             more => format!("{more} steps of the plan failed, first {first}"),

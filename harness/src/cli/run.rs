@@ -447,7 +447,8 @@ impl Args {
 
     /// Prints a run's result, and the expected result if the known-bug list predicts a different one.
     ///
-    /// `printed` has the kinds of result that earlier runs have printed in full. A repetition only names its report.
+    /// `printed` has the kinds of result that earlier runs have printed in full. A repetition names only its report,
+    /// its crashes and a failed step.
     fn print(&self, outcome: &Outcome, printed: &mut BTreeSet<String>) {
         if let Some(why) = &outcome.why {
             if outcome.is_skipped() {
@@ -461,6 +462,11 @@ impl Args {
             let judged_dir = outcome.dir.as_ref().filter(|_| outcome.verdict.is_some());
             if let Some(Ok(measured)) = judged_dir.map(|dir| measurements::read(dir)) {
                 line["measurements"] = measurements::to_json(&measured);
+            }
+            if let Some(story) = &outcome.story
+                && !story.guarantees.crashes.is_empty()
+            {
+                line["crashes"] = serde_json::json!(story.guarantees.crashes);
             }
             outln!("{line}");
             return;
@@ -476,11 +482,12 @@ impl Args {
         };
         let report = dir.join("report.html").display().to_string();
         if !printed.insert(kind_of_result(outcome, story)) {
-            return match story.verdict {
+            match story.verdict {
                 Verdict::Holds => outln!("✓ Passed again: {report}"),
                 Verdict::Violated => outln!("✕ Failed again: {report}"),
                 _ => outln!("? Inconclusive again: {report}"),
-            };
+            }
+            return out_painted(&reports::steps_text(story));
         }
         let again = story.command.as_deref().unwrap_or_default();
         out_painted(&reports::terminal_text(story, &report, again));

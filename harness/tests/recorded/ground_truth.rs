@@ -148,7 +148,10 @@ fn unrecorded_process_events(run: &Run<'_>, story: &Story) -> Vec<String> {
             (", and restarted at ", true),
         ] {
             if let Some((before, time)) = sentence.split_once(claim)
-                && let Some(member) = before.rsplit(' ').find(|word| is_member(word))
+                // The clauses in between can name other members.
+                && let Some(subject) = before.split(", during ").next()
+                && let Some(subject) = subject.split(", just after ").next()
+                && let Some(member) = subject.rsplit(' ').find(|word| is_member(word))
                 && !is_recorded(member, is_start, time)
             {
                 wrong.push(sentence.to_owned());

@@ -34,6 +34,7 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story, test: &TestResult)
             }
             div {
                 (list("Faults that its requests met", &test.fault_lines(FAULTS_MAX)))
+                @if !test.is_store_at_fault() { (first::steps(story)) }
                 @if !test.again.is_empty() {
                     h3 { "Run it again" }
                     (document::command(&test.again))

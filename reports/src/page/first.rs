@@ -63,6 +63,7 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
             } @else if !story.about.is_empty() { p.lede { (describe(story, &story.about)) } }
             div.evidence { (evidence(recorded, story)) }
             (again(recorded, story))
+            (steps(story))
             @if story.verdict == Verdict::Holds && !story.not_covered.is_empty() {
                 p.small { a href="#not-covered" { "Not covered" } ": " (clip(&fit_list(&story.not_covered, LINE))) "." }
             }
@@ -70,6 +71,15 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
                 p.small { "The recording ends early, so this is not the whole run." }
             }
         }
+    }
+}
+
+/// Where the crashes landed, and which step failed.
+pub(super) fn steps(story: &Story) -> Markup {
+    let crashes = story.crash_lines();
+    html! {
+        @if !crashes.is_empty() { p.small { (clip(&crashes.join(". "))) "." } }
+        @if let Some(line) = story.failed_step_line() { p.small { "The plan's " (clip(&line)) "." } }
     }
 }
 

@@ -9,6 +9,7 @@ use checker::verdict::{FindingKind, Guarantee};
 use scenarios::plan::about;
 
 use super::Proof;
+use super::crashes::{JUST_AFTER_NS, Locator};
 use super::violation::Violation;
 use crate::clock::moment;
 use crate::faults::{FaultSpan, FaultState};
@@ -17,9 +18,6 @@ use crate::{LogEntry, LogEvent};
 
 /// A fault on a member that is not known to be faulty is mentioned only if it ended this shortly before the violation.
 const RECENT_NS: u64 = 5_000_000_000;
-
-/// An exit is "just after" a step that ended this shortly before it.
-const JUST_AFTER_NS: u64 = 500_000_000;
 
 struct Event {
     from: u64,
@@ -121,7 +119,7 @@ fn last_event(
             (
                 exit.at,
                 restart.unwrap_or(since),
-                describe_exit(exit, &spans, restart),
+                describe_exit(recorded, exit, &spans, restart),
             )
         }
         (_, Some((span, effect))) => (
@@ -218,12 +216,23 @@ fn describe_step(
     text
 }
 
-fn describe_exit(exit: &ProcessEvent, spans: &[&FaultSpan<'_>], restart: Option<u64>) -> String {
+fn describe_exit(
+    recorded: &Recorded<'_>,
+    exit: &ProcessEvent,
+    spans: &[&FaultSpan<'_>],
+    restart: Option<u64>,
+) -> String {
     // An armed fault kills without a step of its own.
     let how = spans
         .iter()
         .rfind(|span| effect(span).is_some())
-        .filter(|span| span.until >= exit.at && span.kind() != Some(FaultAction::Defragment))
+        .filter(|span| span.until >= exit.at)
+        .filter(|span| {
+            !matches!(
+                span.kind(),
+                Some(FaultAction::Defragment | FaultAction::MemberAdd)
+            )
+        })
         // A lasting fault, such as a slow link, does not stop the member.
         .filter(|span| {
             span.ended.is_none_or(|ended| ended >= exit.at)
@@ -232,7 +241,11 @@ fn describe_exit(exit: &ProcessEvent, spans: &[&FaultSpan<'_>], restart: Option<
         .and_then(|span| effect(span))
         .unwrap_or_else(|| ended(exit));
     let mut text = format!("{how} at {}", moment(exit.at));
-    if let Some(circumstance) = circumstance(spans, exit.at) {
+    let crash = Locator::new(recorded).locate(exit);
+    let landing = crash
+        .filter(|crash| crash.landing.is_some())
+        .and_then(|crash| crash.describe_landing());
+    if let Some(circumstance) = landing.or_else(|| circumstance(spans, exit.at)) {
         text += &format!(", {circumstance}");
     }
     if let Some(at) = restart
@@ -243,7 +256,7 @@ fn describe_exit(exit: &ProcessEvent, spans: &[&FaultSpan<'_>], restart: Option<
     text
 }
 
-/// What a member was doing when it exited at `at`.
+/// What a member was doing when it exited at `at`, outside any operation.
 fn circumstance(spans: &[&FaultSpan<'_>], at: u64) -> Option<String> {
     let recent = || {
         spans
@@ -252,15 +265,7 @@ fn circumstance(spans: &[&FaultSpan<'_>], at: u64) -> Option<String> {
             .filter(|span| at.saturating_sub(span.until) <= JUST_AFTER_NS)
     };
     let activity = recent().filter(|span| span.from <= at).find_map(|span| {
-        // An interrupted request can fail before the exit is recorded, but not before the kill begins.
-        let is_during = span.until >= at
-            || spans.iter().any(|kill| {
-                kill.kind() == Some(FaultAction::Kill)
-                    && (span.from..span.until).contains(&kill.from)
-            });
-        match (span.action, is_during) {
-            ("defragment", true) => Some("during defragmentation"),
-            ("defragment", false) => Some("just after defragmentation"),
+        match (span.action, span.until >= at) {
             ("compact", _) => Some("just after a compaction began"),
             ("pause", true) => Some("while it was paused"),
             ("cut", true) => Some("while it was cut off"),

@@ -7,13 +7,15 @@ use checker::history::words::verb;
 use checker::verdict::{CheckReport, Finding, FindingKind, Guarantee, Judgement, Verdict};
 use serde::{Deserialize, Serialize};
 
-use super::{DatabaseEvidence, Proof, Story, proof, sentence};
+use super::{
+    Crash, DatabaseEvidence, FailedStep, Proof, Story, crashes, failed_steps, proof, sentence,
+};
 use crate::grouped;
 use crate::recorded::Recorded;
 
 pub(crate) const NOT_LINEARIZABLE: &str = "The history is not linearizable.";
 
-/// The guarantees that a run's verdict is about.
+/// The guarantees that a run's verdict is about, and the conditions under which they were tested.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -28,10 +30,15 @@ pub struct Guarantees {
     pub operations: Option<u64>,
     /// The requests that fit no order, unless they are [`Story::proof`].
     pub counterexample: Option<Proof>,
+    /// The crashes that the plan caused. For a long run, those of the reported segment.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub crashes: Vec<Crash>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub failed_steps: Vec<FailedStep>,
 }
 
 impl Guarantees {
-    /// Everything but the counterexample, which needs the history.
+    /// Everything that needs no records.
     #[doc(hidden)]
     pub fn of(judgement: &Judgement) -> Self {
         let lost_writes = violations(judgement, Guarantee::Durable)
@@ -52,14 +59,16 @@ impl Guarantees {
             proved: proved.unwrap_or_default(),
             lost_writes: lost_writes.collect(),
             operations: operations.map(|(_, count)| *count),
-            counterexample: None,
+            ..Self::default()
         }
     }
 
-    /// Like [`Self::of`], with the counterexample.
+    /// Like [`Self::of`], with the counterexample, the crashes and the failed steps.
     pub(super) fn of_records(recorded: &Recorded<'_>) -> Self {
         let judgement = recorded.report.judgement;
         let mut guarantees = Self::of(judgement);
+        guarantees.crashes = crashes::Locator::new(recorded).crashes();
+        guarantees.failed_steps = failed_steps::of(&recorded.run.recorded.faults.list);
         if guarantees.proved != Guarantee::Linearizable.name()
             && let Some(finding) = smallest_counterexample(judgement)
         {

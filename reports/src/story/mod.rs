@@ -10,14 +10,17 @@
 //! 4. [`about`](Story::about): after which event, what the member got wrong, and the known cause; may be empty.
 //! 5. [`Guarantees::counterexample`] and [`proof`](Story::proof): two to five requests each, by member and time.
 //! 6. [`context`](Story::context) and [`files`](Story::files): what was different about the faulty members.
-//! 7. [`command`](Story::command): reproduces the run.
+//! 7. [`Guarantees::crashes`] and [`Guarantees::failed_steps`]: what the plan really did.
+//! 8. [`command`](Story::command): reproduces the run.
 //!
 //! [`Story::parts`] splits these texts at the names of diverged members and known bugs, for highlighting.
 
 mod about;
 mod context;
+mod crashes;
 mod divergence;
 mod event;
+mod failed_steps;
 #[doc(hidden)]
 pub mod focus;
 mod gaps;
@@ -35,7 +38,9 @@ use scenarios::plan::{Action, Plan, StoreKind};
 use serde::{Deserialize, Serialize};
 
 pub use context::{Context, ContextEvent, Relevance};
+pub use crashes::{Crash, CrashKind, Landing, Operation};
 pub use divergence::{DatabaseEvidence, WrongWrite};
+pub use failed_steps::FailedStep;
 pub use guarantees::Guarantees;
 pub(crate) use guarantees::{NOT_LINEARIZABLE, faulty_members, first_violation};
 pub(crate) use proof::wrong_response;

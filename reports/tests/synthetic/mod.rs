@@ -12,9 +12,9 @@ mod planned;
 mod store;
 
 use checker::history::{
-    ClockPair, ErrorOrigin, FaultPhase, FaultRecord, Invoke, MemberInfo, ObservationRecord,
-    Outcome, Phase, ProcessEvent, ProcessEventKind, PutRequest, RangeRequest, ReadError, Record,
-    Request, Return,
+    Asked, ClockPair, ErrorOrigin, FaultPhase, FaultRecord, Invoke, MaintenanceRequest, MemberInfo,
+    ObservationRecord, Outcome, Phase, ProcessEvent, ProcessEventKind, Purpose, PutRequest,
+    RangeRequest, ReadError, Record, Request, Return,
 };
 use checker::run::{About, Recorded, Records, Run};
 use checker::verdict::Judgement;
@@ -426,6 +426,21 @@ pub fn start(until: u64) -> Vec<ObservationRecord> {
             20_871,
             ProcessEventKind::Signalled { signal: 9 },
         ),
+        ObservationRecord::Asked(Asked {
+            id: 1_000_000,
+            at: DEFRAG,
+            until: KILL + 3 * MS,
+            purpose: Purpose::Nemesis,
+            round: 0,
+            member: "m2".into(),
+            user: None,
+            request: Request::Maintenance(MaintenanceRequest::Defragment),
+            outcome: Outcome::Error {
+                code: 14,
+                message: "connection reset".into(),
+                origin: ErrorOrigin::Client,
+            },
+        }),
         process(KILL + 852 * MS, "m2", 20_903, started),
         phase(until, Phase::Heal),
         phase(until + 300 * MS, Phase::Liveness),

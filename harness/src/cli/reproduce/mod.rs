@@ -360,6 +360,13 @@ fn print_examples(examples: &[Attempt]) {
             (_, None, None) => {}
         }
     }
+    // A pass is worth little if its crashes missed the operation.
+    if let [only] = examples
+        && only.result == Evidence::Passed
+        && let Some(story) = &only.outcome.story
+    {
+        out_painted(&reports::steps_text(story));
+    }
 }
 
 /// The usual next step after a reproduction. `shrink` takes no generated requests, and a crash state needs no plan.

@@ -1,0 +1,367 @@
+//! Says where the plan's crashes landed: "m2 was killed during defragmentation, before the rename".
+//!
+//! The operation comes from the recorded requests, and never from what the plan intended. A crash is inside a request
+//! if the member that had it never responded. It is inside an addition from the request until the new member serves.
+//! Only an armed fault that fired shows the stage.
+
+use checker::history::words::{and, count, verb};
+use checker::history::{
+    ClusterRequest, FaultAction, How, MaintenanceRequest, Phase, ProcessEvent, ProcessEventKind,
+    Request,
+};
+use checker::run::{Class, Op};
+use scenarios::plan::{Action, Arm, StagedOperation};
+use serde::{Deserialize, Serialize};
+
+use super::Story;
+use crate::clock::moment;
+use crate::faults::{FaultSpan, describe_place};
+use crate::recorded::Recorded;
+
+/// An exit is "just after" a step that ended this shortly before it.
+pub(super) const JUST_AFTER_NS: u64 = 500_000_000;
+
+/// The most sentences about a run's crashes.
+const SENTENCES_MAX: usize = 6;
+
+/// A crash that the plan caused. Times are in nanoseconds since the start of the run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Crash {
+    pub member: String,
+    /// When the process's exit was recorded.
+    pub at: u64,
+    pub kind: CrashKind,
+    /// Where an armed fault fired, such as `in bbolt.Open`.
+    pub place: Option<String>,
+    /// `None` if the crash fell neither into an operation nor just after one.
+    pub landing: Option<Landing>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum CrashKind {
+    Kill,
+    PowerLoss,
+    /// A failpoint made the member panic.
+    Panic,
+}
+
+/// An operation, and where in it a crash fell.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Landing {
+    pub operation: Operation,
+    /// The member that was being added, or else the member that had the request.
+    pub member: String,
+    pub from: u64,
+    /// When the operation finished or failed.
+    pub until: u64,
+    /// False if the crash came just after the operation.
+    pub is_during: bool,
+    /// The stage's name in a scenario file, if it is known.
+    pub stage: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Operation {
+    Defragment,
+    MemberAdd,
+    MemberPromote,
+    MemberRemove,
+    Compact,
+    Snapshot,
+    MoveLeader,
+}
+
+impl Operation {
+    fn of(request: &Request) -> Option<Self> {
+        Some(match request {
+            Request::Maintenance(MaintenanceRequest::Defragment) => Self::Defragment,
+            Request::Maintenance(MaintenanceRequest::Snapshot) => Self::Snapshot,
+            Request::Maintenance(MaintenanceRequest::MoveLeader { .. }) => Self::MoveLeader,
+            Request::Cluster(ClusterRequest::Add { .. }) => Self::MemberAdd,
+            Request::Cluster(ClusterRequest::Promote { .. }) => Self::MemberPromote,
+            Request::Cluster(ClusterRequest::Remove { .. }) => Self::MemberRemove,
+            Request::Compact { .. } => Self::Compact,
+            _ => return None,
+        })
+    }
+
+    fn of_stage(operation: StagedOperation) -> Self {
+        match operation {
+            StagedOperation::Defragment => Self::Defragment,
+            StagedOperation::MemberAdd => Self::MemberAdd,
+        }
+    }
+}
+
+/// Finds the landings of a run's crashes.
+pub(super) struct Locator<'r, 'a> {
+    recorded: &'r Recorded<'a>,
+    /// The requests for operations, without those that were rejected or never sent.
+    requests: Vec<(Operation, &'a Op<'a>)>,
+    additions: Vec<Landing>,
+}
+
+impl<'r, 'a> Locator<'r, 'a> {
+    pub(super) fn new(recorded: &'r Recorded<'a>) -> Self {
+        let requests = recorded
+            .run
+            .ops
+            .iter()
+            .filter(|op| matches!(op.class, Class::Ok | Class::Unknown))
+            .filter_map(|op| Some((Operation::of(op.request)?, op)));
+        let mut locator = Self {
+            recorded,
+            requests: requests.collect(),
+            additions: Vec::new(),
+        };
+        locator.additions = recorded
+            .faults
+            .iter()
+            .filter(|span| span.kind() == Some(FaultAction::MemberAdd))
+            .filter_map(|span| locator.addition(span))
+            .collect();
+        locator
+    }
+
+    /// The crashes of this segment, in order.
+    pub(super) fn crashes(&self) -> Vec<Crash> {
+        let run = self.recorded.run;
+        let period = self.recorded.start..run.phase_at(Phase::Stop).unwrap_or(u64::MAX);
+        let exits = run.processes().filter(|exit| period.contains(&exit.at));
+        exits.filter_map(|exit| self.locate(exit)).collect()
+    }
+
+    /// `None` if the event is not a crash that the plan caused.
+    pub(super) fn locate(&self, exit: &ProcessEvent) -> Option<Crash> {
+        let arm = self.fatal_arm(exit);
+        // A request can fail before the exit is recorded, but not before the harness has decided to kill.
+        let (kind, decided) = match exit.excuse() {
+            Some(_) if arm.is_some() => (CrashKind::Kill, None),
+            Some(cause) => match (cause.how, cause.by.as_str()) {
+                (How::Killed, "kill") => (CrashKind::Kill, Some(cause.at)),
+                (How::Killed, "power_loss") => (CrashKind::PowerLoss, Some(cause.at)),
+                (How::Panicked, _) => (CrashKind::Panic, None),
+                _ => return None,
+            },
+            // Old records have no causes.
+            None if exit.is_planned()
+                && exit.event == (ProcessEventKind::Signalled { signal: 9 }) =>
+            {
+                (CrashKind::Kill, None)
+            }
+            None => return None,
+        };
+        let mut landings = self.in_requests(exit, decided);
+        landings.extend(self.in_additions(decided.unwrap_or(exit.at)));
+        if let Some(stage) = arm.and_then(Arm::stage) {
+            // A stage's function may also run outside its operation.
+            for landing in &mut landings {
+                if landing.is_during && landing.operation == Operation::of_stage(stage.operation) {
+                    landing.stage = Some(stage.name.to_owned());
+                }
+            }
+        }
+        let rank = |landing: &Landing| (landing.stage.is_some(), landing.is_during, landing.from);
+        Some(Crash {
+            member: exit.member.clone(),
+            at: exit.at,
+            kind,
+            place: arm.map(|arm| describe_place(self.recorded.report.plan, arm)),
+            landing: landings.into_iter().max_by_key(rank),
+        })
+    }
+
+    /// The armed fault that killed a process. Several steps may arm the same name, so the nearest hit decides.
+    fn fatal_arm(&self, exit: &ProcessEvent) -> Option<&'a Arm> {
+        let cause = exit.excuse().filter(|cause| cause.how == How::Killed)?;
+        let steps = &self.recorded.report.plan.steps;
+        let hits = self
+            .recorded
+            .faults
+            .iter()
+            .filter(|span| {
+                span.kind() == Some(FaultAction::Hit) && span.targets.contains(&exit.member)
+            })
+            .filter_map(|span| match &steps.get(span.step)?.action {
+                Action::Arm(arm) if arm.act.kills() && arm.fault == cause.by => {
+                    Some((span.from, arm))
+                }
+                _ => None,
+            });
+        let (_, arm) = hits.min_by_key(|(at, _)| at.abs_diff(exit.at))?;
+        Some(arm)
+    }
+
+    /// The requests that an exit interrupted, and a defragmentation that the same process had just finished.
+    fn in_requests(&self, exit: &ProcessEvent, decided: Option<u64>) -> Vec<Landing> {
+        let started = self
+            .recorded
+            .run
+            .processes()
+            .filter(|event| event.member == exit.member && event.at < exit.at)
+            .map(|event| event.at)
+            .max();
+        let life = started.unwrap_or(0)..=decided.unwrap_or(exit.at);
+        let recently = exit.at.saturating_sub(JUST_AFTER_NS);
+        let mut landings = Vec::new();
+        for &(operation, op) in &self.requests {
+            if operation == Operation::MemberAdd
+                || op.member != exit.member
+                || !life.contains(&op.call)
+            {
+                continue;
+            }
+            let until = op.ret.unwrap_or(exit.at);
+            let is_during = op.class == Class::Unknown && until >= decided.unwrap_or(recently);
+            let is_just_after =
+                op.class == Class::Ok && operation == Operation::Defragment && until >= recently;
+            if is_during || is_just_after {
+                landings.push(Landing {
+                    operation,
+                    member: exit.member.clone(),
+                    from: op.call,
+                    until,
+                    is_during,
+                    stage: None,
+                });
+            }
+        }
+        landings
+    }
+
+    fn in_additions(&self, at: u64) -> impl Iterator<Item = Landing> {
+        self.additions
+            .iter()
+            .filter(move |addition| {
+                addition.from <= at && at.saturating_sub(addition.until) <= JUST_AFTER_NS
+            })
+            .map(move |addition| Landing {
+                is_during: at <= addition.until,
+                ..addition.clone()
+            })
+    }
+
+    /// The time span of a `member_add` step's addition. `None` if the cluster took no request for it.
+    fn addition(&self, step: &FaultSpan<'_>) -> Option<Landing> {
+        let member = step.targets.first()?;
+        let ended = step.ended.unwrap_or(self.recorded.end);
+        let from = self
+            .requests
+            .iter()
+            .filter(|(operation, op)| {
+                *operation == Operation::MemberAdd && (step.from..=ended).contains(&op.call)
+            })
+            .map(|(_, op)| op.call)
+            .min()?;
+        // The step does not wait for a member that the plan has killed or cut off.
+        let served = self
+            .recorded
+            .run
+            .ops
+            .iter()
+            .filter(|op| op.member == member && op.call >= from && op.class == Class::Ok)
+            .filter_map(|op| op.ret)
+            .min();
+        let until = served.unwrap_or(ended);
+        Some(Landing {
+            operation: Operation::MemberAdd,
+            member: member.clone(),
+            from,
+            until,
+            is_during: true,
+            stage: None,
+        })
+    }
+}
+
+impl Crash {
+    /// Completes "m2 was killed …", if the records say where.
+    pub(super) fn describe_landing(&self) -> Option<String> {
+        let Some(landing) = &self.landing else {
+            return self.place.clone();
+        };
+        let operation = match landing.operation {
+            Operation::Defragment => "defragmentation",
+            Operation::MemberAdd => &format!("the addition of {}", landing.member),
+            Operation::MemberPromote => "a promotion",
+            Operation::MemberRemove => "a member's removal",
+            Operation::Compact => "a compaction",
+            Operation::Snapshot => "a snapshot's download",
+            Operation::MoveLeader => "a leadership transfer",
+        };
+        let stage = scenarios::plan::STAGES
+            .iter()
+            .find(|stage| landing.stage.as_deref() == Some(stage.name));
+        let detail = stage.map(|stage| stage.phrase).or(self.place.as_deref());
+        Some(match (landing.is_during, detail) {
+            (true, Some(detail)) => format!("during {operation}, {detail}"),
+            (true, None) => format!("during {operation}, at an unknown stage"),
+            (false, Some(detail)) => format!("just after {operation}, {detail}"),
+            (false, None) => format!("just after {operation}"),
+        })
+    }
+}
+
+impl Story {
+    /// A sentence for each group of crashes that landed alike, without a full stop.
+    #[doc(hidden)]
+    pub fn crash_lines(&self) -> Vec<String> {
+        let mut groups: Vec<(Option<String>, Vec<&Crash>)> = Vec::new();
+        for crash in &self.guarantees.crashes {
+            let landing = crash.describe_landing();
+            match groups
+                .iter_mut()
+                .find(|(other, group)| *other == landing && group[0].kind == crash.kind)
+            {
+                Some((_, group)) => group.push(crash),
+                None => groups.push((landing, vec![crash])),
+            }
+        }
+        groups.sort_by_key(|(landing, _)| landing.is_none());
+        let shown = groups.iter().take(SENTENCES_MAX);
+        let mut lines: Vec<_> = shown
+            .map(|(landing, group)| describe_group(landing.as_deref(), group))
+            .collect();
+        let omitted: usize = groups
+            .iter()
+            .skip(SENTENCES_MAX)
+            .map(|(_, group)| group.len())
+            .sum();
+        if omitted > 0 {
+            lines.push(format!("story.json has {omitted} more"));
+        }
+        if let (Some(number @ 2..), Some(first)) = (self.segments, lines.first_mut()) {
+            *first = format!("In segment {number}, {first}");
+        }
+        lines
+    }
+}
+
+fn describe_group(landing: Option<&str>, group: &[&Crash]) -> String {
+    let mut members: Vec<_> = group.iter().map(|crash| &crash.member).collect();
+    members.sort();
+    members.dedup();
+    let how = match group[0].kind {
+        CrashKind::Kill => verb(members.len(), "was killed", "were killed"),
+        CrashKind::PowerLoss => "lost power",
+        CrashKind::Panic => "panicked at a failpoint",
+    };
+    let first = moment(group[0].at);
+    let last = moment(group[group.len() - 1].at);
+    let when = match landing {
+        Some(landing) => landing.to_owned(),
+        None if first == last => format!("at {first}"),
+        None => format!("between {first} and {last}"),
+    };
+    let mut sentence = format!("{} {how} {when}", and(&members));
+    if group.len() > members.len() {
+        sentence += &format!(" ({})", count(group.len(), "time"));
+    }
+    sentence
+}

@@ -1,0 +1,54 @@
+//! Names the steps that failed, whatever the verdict: the run then did not do what its scenario says.
+
+use checker::history::words::count;
+use checker::history::{FaultPhase, FaultRecord};
+use serde::{Deserialize, Serialize};
+
+use super::Story;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct FailedStep {
+    /// The step's position in the plan, from 1.
+    pub number: usize,
+    pub action: String,
+    pub reason: String,
+}
+
+pub(super) fn of(records: &[FaultRecord]) -> Vec<FailedStep> {
+    let mut failed = Vec::new();
+    for record in records {
+        if let FaultRecord::Fault {
+            step,
+            action,
+            phase: FaultPhase::Failed,
+            detail,
+            ..
+        } = record
+        {
+            failed.push(FailedStep {
+                number: step.saturating_add(1),
+                action: action.clone(),
+                reason: checker::judge::failure_reason(detail).to_owned(),
+            });
+        }
+    }
+    failed
+}
+
+impl Story {
+    /// Describes the first failed step, and counts the others. `None` if that would only repeat the headline.
+    #[doc(hidden)]
+    pub fn failed_step_line(&self) -> Option<String> {
+        let (first, later) = self.guarantees.failed_steps.split_first()?;
+        let step = format!("step {} ({})", first.number, first.action);
+        if self.sentence.contains(&step) {
+            return None;
+        }
+        let mut line = format!("{step} failed: {}", first.reason);
+        if !later.is_empty() {
+            line += &format!("; {} failed too", count(later.len(), "later step"));
+        }
+        Some(line)
+    }
+}
