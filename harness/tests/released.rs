@@ -5,6 +5,7 @@
 mod output_files;
 mod public_paths;
 mod release_0cc2ca4a;
+mod release_2000c472;
 mod release_214c2cc5;
 mod release_4404ce5e;
 mod release_6a309f8;
@@ -22,8 +23,9 @@ use flate2::read::GzDecoder;
 use serde_json::Value;
 use server::Server;
 
-const MAINS: [&str; 8] = [
+const MAINS: [&str; 9] = [
     "3e0c0f3", "d33d18f", "6a309f8", "214c2cc5", "0cc2ca4a", "e5edfa34", "d3cf7a03", "4404ce5e",
+    "2000c472",
 ];
 
 fn released(path: &str) -> std::path::PathBuf {
@@ -156,6 +158,7 @@ fn runs_of_earlier_releases_are_served_from_any_subdirectory() {
         "short/20261230T030040.000Z-6-1",
         "short/20261231T042500.000Z-6-1",
         "short/20270101T093800.000Z-6-1",
+        "short/20270102T044800.000Z-6-1",
     ];
     for (main, place) in MAINS.iter().zip(places) {
         unpack(main, &runs.path().join(place));
@@ -180,7 +183,7 @@ fn runs_of_earlier_releases_are_served_from_any_subdirectory() {
     };
     let list = get("/");
     assert!(
-        list.contains("10 runs") && !list.contains("was interrupted"),
+        list.contains("11 runs") && !list.contains("was interrupted"),
         "{list}"
     );
     assert!(list.contains("The embedded store passed tiny."), "{list}");
