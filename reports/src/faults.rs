@@ -180,6 +180,7 @@ fn place_with_preposition(plan: &Plan, arm: &Arm) -> (&'static str, String) {
     let caller = arm
         .called_from
         .iter()
+        .filter(|_| !is_failpoint)
         .map(|caller| format!(", called from {caller}"));
     (preposition, place + &String::from_iter(caller))
 }
