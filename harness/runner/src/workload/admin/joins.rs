@@ -41,7 +41,10 @@ impl Admin {
             peer_urls: vec![url.to_owned()],
             learner,
         });
-        let is_taken = |_, message: &str| messages::is_peer_url_taken(message);
+        // etcd derives the ID from the URL and the time, so a retry within the same second has the same ID.
+        let is_taken = |code, message: &str| {
+            messages::is_peer_url_taken(message) || api::errors::is_member_exists(code, message)
+        };
         let is_listed = || async { Ok(self.find_list_with(url).await?.is_some()) };
         let added = self.retry(Purpose::Nemesis, request, limit, None, is_taken, is_listed);
         match added.await? {
