@@ -167,6 +167,8 @@ impl How {
                 says("member count is unequal")
                     || says("validating peerURLs")
                     || says("cannot fetch cluster info")
+                    // etcd also says this if no peer responds to its request for their versions.
+                    || says("incompatible with current running cluster")
                     || says(VERIFICATION_FAILED) && says("member/wal: no such file")
             }
             Self::Untraced | Self::FilesDamaged | Self::RolledBack | Self::StartedAfterRemoval => {

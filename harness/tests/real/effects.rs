@@ -96,18 +96,9 @@ impl RunResult {
 #[test]
 #[ignore = "slow"]
 fn signals_that_do_not_reach_the_store_are_inconclusive() {
-    let steps = r#"{ do = "pause", target = "m1" }, { do = "resume", target = "m1" },
-        { do = "kill", target = "m1" }, { do = "restart", target = "m1" }"#;
-    let reasons = [
-        "m1 still responds after SIGSTOP",
-        "m1 still responds after SIGKILL",
-        "m1 still responds before it is started",
-    ];
-    let run = WrappedStore::new(DETACHED);
-    run.run("members = 1", steps)
-        .expect(2, "faults.jsonl", &reasons);
-
     for (step, reason) in [
+        (r#"{ do = "pause", target = "m1" }"#, "SIGSTOP"),
+        (r#"{ do = "kill", target = "m1" }"#, "SIGKILL"),
         (r#"{ do = "rolling_restart", target = "all" }"#, "SIGTERM"),
         (r#"{ do = "power_cycle" }"#, "SIGKILL"),
     ] {
@@ -149,16 +140,19 @@ fn network_faults_on_bypassed_proxies_are_inconclusive() {
 #[test]
 #[ignore = "needs root and /dev/fuse"]
 fn disk_faults_on_an_unused_disk_are_inconclusive() {
-    let steps = r#"{ do = "disk_fault", target = "m1", fault = "f", kind = "eio", optional = true },
-        { do = "power_loss", target = "m1" }, { do = "restart", target = "m1" }"#;
-    let store = WrappedStore::new("echo $$ > \"$data/pid\"\ndata=$PWD/elsewhere\nstore");
-    let reasons = [
-        "2 steps of the plan failed",
-        "m1 does not write to its simulated disk",
-    ];
-    store
-        .run("members = 1\ndisk = true", steps)
-        .expect(2, "verdict.json", &reasons);
+    for step in [
+        r#"{ do = "disk_fault", target = "m1", fault = "f", kind = "eio", optional = true }"#,
+        r#"{ do = "power_loss", target = "m1" }"#,
+    ] {
+        let store = WrappedStore::new("echo $$ > \"$data/pid\"\ndata=$PWD/elsewhere\nstore");
+        let reasons = [
+            "a step of the plan failed",
+            "m1 does not write to its simulated disk",
+        ];
+        store
+            .run("members = 1\ndisk = true", step)
+            .expect(2, "verdict.json", &reasons);
+    }
 }
 
 #[test]

@@ -34,6 +34,7 @@ mod limits;
 mod links;
 mod mistakes;
 mod operators;
+mod overlapping;
 mod pairs;
 mod printed;
 mod recipes;

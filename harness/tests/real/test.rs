@@ -42,6 +42,7 @@ fn client() {
             "put" => drop(put(&connect(), "a", 0).await.unwrap()),
             "websocket" => request_websocket(),
             "steer" => request_each_fault().await,
+            "restore" => write_during_restores().await,
             "fixture" => start_own_etcd().await,
             other => panic!("no program {other}"),
         }
@@ -187,6 +188,21 @@ async fn request_each_fault() {
     assert!(!exists("leased").await);
 }
 
+/// Writes without a break, while the cluster is replaced from its snapshot. No acknowledged write may be lost.
+async fn write_during_restores() {
+    let restores = std::thread::spawn(|| [fault("restore m1"), fault("restore m1")]);
+    let channel = connect();
+    let mut latest = 0;
+    while !restores.is_finished() {
+        match put(&channel, "a", 0).await {
+            Ok(revision) => assert!(std::mem::replace(&mut latest, revision) < revision),
+            Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
+        }
+    }
+    restores.join().unwrap();
+    assert!(put(&connect(), "a", 0).await.unwrap() > latest);
+}
+
 /// Starts `etcd` from `PATH`, waits for its ready line, and leaves it running.
 async fn start_own_etcd() {
     let port = failpoints::ports::lease().unwrap();
@@ -247,6 +263,23 @@ fn a_short_command_is_repeated_until_it_meets_a_fault() {
     assert_eq!(result["headline"], "Your command passed under 1 fault.");
     assert_eq!(result["run"]["faults"][0]["action"], "slow_link");
     assert!(result["other_runs"].as_array().unwrap().len() >= 2);
+}
+
+#[test]
+#[ignore = "needs etcd 3.5.16"]
+fn a_restore_discards_no_write_of_the_command() {
+    let gauntlet = Gauntlet::new();
+    let mut command = test_command(&gauntlet, "", &["--store=etcd@3.5.16"], "\"$@\"");
+    result_of(&command.env(PROGRAM, "restore").output().unwrap(), 0);
+}
+
+#[test]
+fn a_pause_of_the_commands_clients_is_recorded_as_having_no_effect() {
+    let gauntlet = Gauntlet::new();
+    let steps = format!("[[step]]\ndo = \"clients_pause\"\n{LATE_FAULT}");
+    let mut command = test_command(&gauntlet, &steps, &[], "\"$@\"");
+    result_of(&command.output().unwrap(), 0);
+    assert!(latest(&gauntlet, "faults.jsonl").contains("clients cannot be paused"));
 }
 
 #[test]

@@ -218,7 +218,11 @@ impl<'p> StepValidator<'p> {
             Event::Hit { fault } if self.disk_faults.contains(fault.as_str()) => Ok(()),
             Event::Hit { fault } => self.is_armed(fault),
             Event::InFlight { action, target } => {
-                self.reach(target)?;
+                let is_being_removed = action == "member_remove"
+                    && matches!(target, Target::Member(name) if self.removed.contains(name.as_str()));
+                if !is_being_removed {
+                    self.reach(target)?;
+                }
                 if self.in_flight.contains(action.as_str()) {
                     return Ok(());
                 }

@@ -4,6 +4,7 @@
 //! gauntlet's tables, and their right verdict follows from the store alone:
 //!
 //! * [`sound`]: a store without a fault, in every pair of features;
+//! * [`overlapping`]: such a store, with a fault during each background operation;
 //! * [`faulty`]: a store with one of the [`faults`], beside each feature that excuses or pauses a check;
 //! * [`bugs`]: each planted and each known bug, in its own scenario with unrelated additions.
 //!
@@ -21,6 +22,7 @@ mod faulty;
 mod live;
 mod machine;
 mod oracle;
+mod overlapping;
 mod run;
 mod sound;
 mod stores;
@@ -91,7 +93,8 @@ impl Selection {
             .chain(bugs::planted_cases(seed))
             .chain(bugs::known_cases(seed))
             .chain(sound::workload_cases(seed))
-            .chain(bugs::built_in_cases(seed));
+            .chain(bugs::built_in_cases(seed))
+            .chain(overlapping::cases(seed));
         let is_named = |case: &Case, name: &str| match name.strip_suffix('*') {
             Some(prefix) => case.name.starts_with(prefix),
             None => case.name == name,
