@@ -66,6 +66,16 @@ fn an_interrupted_addition_is_completed_although_no_step_heals_the_fault() {
 }
 
 #[test]
+fn an_interrupted_addition_is_completed_although_the_quorum_needs_the_new_member() {
+    let gauntlet = Gauntlet::new();
+    let steps = "do = 'arm', target = 'm1', fault = 'crash', act = 'kill', point = 'beforeApplyOneConfChange'
+        do = 'member_add', background = true
+        do = 'restart', when = { hit = 'crash', within = '1 min' }, target = 'm1'";
+    let dir = run(&gauntlet, steps, 0);
+    assert_eq!(outcome(&dir, 2), "m2 joined as a voter");
+}
+
+#[test]
 fn no_step_relies_on_a_failed_one() {
     let gauntlet = Gauntlet::new();
     let steps =

@@ -123,6 +123,9 @@ pub trait Machine: Send + 'static {
     fn copy_to(&mut self, path: &Path) -> std::io::Result<()>;
 }
 
+/// The path at which the peer port serves the member list as etcd does, and the kind of that request for an [`Answer`].
+pub(crate) const MEMBERS_PAGE: &str = "/members";
+
 /// Handles peer requests other than raft messages, such as a joining member's request for the member
 /// list, or a lease renewal forwarded to the leader.
 pub trait Answer: Send + Sync + 'static {

@@ -8,7 +8,7 @@ use prost::Message;
 use tonic::Status;
 
 use super::Server;
-use crate::replication::Answer;
+use crate::replication::{Answer, MEMBERS_PAGE};
 
 /// A joining member's request for the member list. It has no body, and returns [`pb::MemberListResponse`].
 pub(super) const MEMBERS: &str = "members";
@@ -50,6 +50,8 @@ impl Server {
                 members: self.members(),
             }
             .encode_to_vec(),
+            MEMBERS_PAGE => serde_json::to_vec(&self.members.all())
+                .map_err(|error| Status::internal(error.to_string()))?,
             RENEW => {
                 let id = read::<pb::LeaseKeepAliveRequest>(body)?.id;
                 let ttl = self.renew_here(id).await?;

@@ -8,6 +8,7 @@ use futures_util::future::BoxFuture;
 use scenarios::plan::{Act, Action};
 
 use super::clients::{ClientHold, NothingToActOn};
+use super::ineffective::NoEffect;
 use super::overlap::RunningStep;
 use super::{FaultReceipt, Nemesis};
 use crate::cluster::ShutdownHang;
@@ -111,7 +112,9 @@ impl Nemesis {
         error: &anyhow::Error,
     ) -> Result<(), RecorderGone> {
         self.off_course.store(true, Ordering::Relaxed);
-        self.failures.add(step);
+        if !error.is::<NoEffect>() {
+            self.failures.add(step);
+        }
         self.record(step, affected, FaultPhase::Failed, &format!("{error:#}"))
             .await
     }

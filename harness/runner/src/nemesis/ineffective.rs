@@ -7,6 +7,14 @@ use super::Nemesis;
 use super::execute::Origin;
 use super::overlap::RunningStep;
 
+/// The cluster is already in the state that a step was to create.
+#[derive(Debug, thiserror::Error)]
+#[error("{why}, so the step had no effect{advice}")]
+pub(super) struct NoEffect {
+    why: String,
+    advice: &'static str,
+}
+
 impl Nemesis {
     /// Fails if a step would have no effect, and says how to name the member that it may have been meant for.
     pub(super) async fn ensure_effect(&self, step: &RunningStep) -> anyhow::Result<()> {
@@ -27,7 +35,7 @@ impl Nemesis {
             return Ok(());
         }
         if let Some(why) = self.why_ineffective(action).await {
-            bail!("{why}, so the step had no effect");
+            bail!(NoEffect { why, advice: "" });
         }
         let Some(why) = self.why_all_unaffected(action, targets).await else {
             return Ok(());
@@ -39,7 +47,7 @@ impl Nemesis {
                  `target = \"NAME\"` in this one"
             }
         };
-        bail!("{why}, so the step had no effect{advice}")
+        bail!(NoEffect { why, advice })
     }
 
     /// Why an action would affect none of these members. `None` if it may affect one, or has no targets.

@@ -266,6 +266,7 @@ impl Nemesis {
         let unknown_to_some = !self.wait_for_member_add(name).await?;
         let is_cut_off = cluster.is_cut_off(name).await;
         cluster.join(name, &url, &members, unknown_to_some).await?;
+        self.admin.left().note_started(&url);
         if is_cut_off {
             return Ok(format!("{name} is cut off, and was not waited for"));
         }

@@ -143,26 +143,24 @@ async fn come_to_rest(
 ) -> anyhow::Result<()> {
     progress.now("healing");
     wind_down::enter(admin, Phase::Heal).await?;
-    match wind_down::heal(admin).await {
-        // The store is not to blame if it stays unavailable, so it is not probed.
-        Err(error) if admin.cluster().is_remote() => {
-            let (step, why) = (
-                plan.first_unplanned_step(),
-                format!("the faults were not healed: {error:#}"),
-            );
-            admin
-                .recorder()
-                .fault(
-                    step,
-                    FaultAction::Heal.name(),
-                    &[],
-                    FaultPhase::Skipped,
-                    why,
-                )
-                .await?;
-            return wind_down::enter(admin, Phase::Stop).await;
+    let obstacle = match wind_down::heal(admin).await {
+        Err(error) if admin.cluster().is_remote() => Some(format!("{error:#}")),
+        Err(error) => return Err(error),
+        Ok(()) if admin.may_lack_second_voter().await => {
+            Some("a second voter may have been added, but was not started".into())
         }
-        healed => healed?,
+        Ok(()) => None,
+    };
+    // The store is not to blame if it stays unavailable, so it is not probed.
+    if let Some(obstacle) = obstacle {
+        let step = plan.first_unplanned_step();
+        let why = format!("the faults were not healed: {obstacle}");
+        let action = FaultAction::Heal.name();
+        admin
+            .recorder()
+            .fault(step, action, &[], FaultPhase::Skipped, why)
+            .await?;
+        return wind_down::enter(admin, Phase::Stop).await;
     }
     admin.take_back_alarms().await?;
     admin.take_back_rest().await?;

@@ -11,13 +11,14 @@ use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::service::Routes;
 use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Certificate, Identity, Server, ServerTlsConfig};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::super::snapshots::Snapshots;
 use super::super::wire::{Chunk, Frame, Nothing, PeerServer, PeerService, Question, Reply};
-use super::super::{Answer, PeerTls};
+use super::super::{Answer, MEMBERS_PAGE, PeerTls};
 use super::{KEEP_ALIVE, KEEP_ALIVE_TIMEOUT, Links, WINDOW, snapshot};
 use crate::replication::command::Command;
 
@@ -38,6 +39,7 @@ pub(in super::super) async fn listen(
     let listener = TcpListener::bind(address).await?;
     let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
     let mut server = Server::builder()
+        .accept_http1(true)
         .initial_stream_window_size(WINDOW)
         .initial_connection_window_size(WINDOW)
         .http2_keepalive_interval(Some(KEEP_ALIVE))
@@ -54,11 +56,17 @@ pub(in super::super) async fn listen(
         // An error means that the sender was dropped, which also means shutdown.
         let _ = stop.wait_for(|stop| *stop).await;
     };
+    let answer = service.answer.clone();
+    let members_page = axum::routing::get(async move || {
+        let page = answer.answer(MEMBERS_PAGE.into(), Vec::new()).await;
+        page.map_err(|_| axum::http::StatusCode::SERVICE_UNAVAILABLE)
+    });
     let service = PeerServer::new(service.clone())
         .max_decoding_message_size(usize::MAX)
         .max_encoding_message_size(usize::MAX);
+    let router = Routes::new(service).into_axum_router();
     let serving = server
-        .add_service(service)
+        .add_routes(router.route(MEMBERS_PAGE, members_page).into())
         .serve_with_incoming_shutdown(incoming, ended);
     Ok(tokio::spawn(async move {
         if let Err(error) = serving.await {

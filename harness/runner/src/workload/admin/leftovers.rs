@@ -1,14 +1,14 @@
 //! Undoes changes that the harness itself may have left in the store. This includes requests that timed out, since
 //! those may take effect at any later time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use checker::history::MaintenanceRequest::{
     AlarmClear, AlarmRaise, DowngradeCancel, DowngradeEnable,
 };
-use checker::history::{AuthRequest, Outcome, Purpose, Request};
+use checker::history::{AuthRequest, ClusterRequest, Outcome, Purpose, Request};
 use checker::run::{Class, class_of};
 
 use super::Admin;
@@ -29,6 +29,8 @@ struct LeftoverState {
     downgrade: Option<String>,
     /// Whether a request to enable or disable auth has an unknown outcome.
     auth: bool,
+    /// The peer URLs of voters whose addition has an unknown outcome, and that no step will start.
+    unstarted_voters: BTreeSet<String>,
 }
 
 impl Leftovers {
@@ -55,6 +57,10 @@ impl Leftovers {
             }
             Request::Maintenance(DowngradeCancel) if done => state.downgrade = None,
             Request::Auth(AuthRequest::Enable | AuthRequest::Disable) => state.auth |= unknown,
+            Request::Cluster(ClusterRequest::Add {
+                peer_urls,
+                learner: false,
+            }) if unknown => state.unstarted_voters.extend(peer_urls.iter().cloned()),
             _ => {}
         }
     }
@@ -64,12 +70,21 @@ impl Leftovers {
         self.lock().alarms.insert((member, is_corrupt), true);
     }
 
+    pub(crate) fn note_started(&self, peer_url: &str) {
+        self.lock().unstarted_voters.remove(peer_url);
+    }
+
     fn lock(&self) -> std::sync::MutexGuard<'_, LeftoverState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Admin {
+    /// Whether the cluster's only voter may be waiting for a second one that was never started. Nothing can undo that.
+    pub(crate) async fn may_lack_second_voter(&self) -> bool {
+        self.cluster().voters().await.len() == 1 && !self.left().lock().unstarted_voters.is_empty()
+    }
+
     /// Clears every alarm that the nemesis raised or may have raised. An alarm that cannot be cleared is retried on
     /// the next call. Fails if the recorder has stopped.
     pub async fn take_back_alarms(&self) -> anyhow::Result<()> {
