@@ -410,7 +410,12 @@ fn a_member_that_its_own_flags_lock_out_is_inconclusive() {
         (
             "cluster = { members = 1, tls = true, member = [{ name = 'm2', flags = ['--peer-cert-allowed-cn=nobody'] }] }
             step = [{ do = 'member_add' }]",
-            "check --peer-cert-allowed-cn",
+            "m2 exited at its first start, so check",
+        ),
+        (
+            "cluster = { members = 1, tls = true, member = [{ name = 'm2', flags = ['--trusted-ca-file=authority', '--client-cert-allowed-hostname=nobody'] }] }
+            step = [{ do = 'member_add' }]",
+            "check --client-cert-allowed-hostname",
         ),
     ];
     std::thread::scope(|scope| {

@@ -53,7 +53,10 @@ pub async fn unless_store_fails<T>(
 ) -> anyhow::Result<Result<T, String>> {
     let waits = admin.cluster().waits().await;
     match phases.await {
-        Ok(result) => Ok(Ok(result)),
+        Ok(result) => {
+            Box::pin(record_failed_join(admin, plan)).await?;
+            Ok(Ok(result))
+        }
         Err(error) => Ok(Err(boxed_record(admin, plan, &waits, error).await?)),
     }
 }
@@ -130,11 +133,7 @@ async fn record(
             describe(exit)
         )));
     } else if let Some(exit) = exits.first() {
-        let (member, cause) = (&exit.event.member, exit.cause().join("; "));
-        let why = format!(
-            "{member} exited at its first start, so check the store's command and flags: {cause}"
-        );
-        (FaultAction::FailedStart.name(), why)
+        (FaultAction::FailedStart.name(), describe_failed_start(exit))
     } else if let Some(unresponsive) = error.downcast_ref() {
         let why = error.to_string();
         match record_hang(admin, plan, waits, unresponsive).await? {
@@ -156,6 +155,35 @@ async fn record(
         .await?;
     enter(admin, Phase::Stop).await?;
     Ok(why)
+}
+
+/// Records a failed start if the only members that exited were added with settings that may be the reason.
+async fn record_failed_join(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
+    let exits = admin.cluster().unplanned_exits().await;
+    let is_doubtful = |exit: &MemberExit| {
+        may_be_misconfigured(exit, plan)
+            && misconfiguration::has_untried_setting(plan, &exit.event.member)
+    };
+    if let Some(exit) = exits.first()
+        && exits.iter().all(is_doubtful)
+    {
+        let step = plan.first_unplanned_step();
+        let action = FaultAction::FailedStart.name();
+        let why = describe_failed_start(exit);
+        admin
+            .recorder()
+            .fault(step, action, &[], FaultPhase::Skipped, why)
+            .await?;
+    }
+    Ok(())
+}
+
+fn describe_failed_start(exit: &MemberExit) -> String {
+    format!(
+        "{} exited at its first start, so check the store's command and flags: {}",
+        exit.event.member,
+        exit.cause().join("; ")
+    )
 }
 
 /// Whether an exit can be a sound store's response to its command line or environment. A fatal line cannot if gauntlet

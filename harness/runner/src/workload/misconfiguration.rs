@@ -67,23 +67,25 @@ fn suspect_settings(plan: &Plan, member: &str) -> Vec<String> {
     settings
 }
 
-/// Fails with [`Unresponsive`] if an added member runs but has never served, and has a suspect setting that the setup has
-/// not shown to work.
-pub(crate) async fn ensure_added_members_serve(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
-    let proven: Vec<_> = (1..=plan.cluster.members)
+/// Whether a member has a suspect setting that the setup has not shown to work.
+pub(crate) fn has_untried_setting(plan: &Plan, member: &str) -> bool {
+    let tried: Vec<_> = (1..=plan.cluster.members)
         .flat_map(|number| suspect_settings(plan, &format!("m{number}")))
         // A single member has not used its settings for peers.
         .filter(|setting| plan.cluster.members > 1 || !setting.to_lowercase().contains("peer"))
         .collect();
+    suspect_settings(plan, member)
+        .iter()
+        .any(|setting| !tried.contains(setting))
+}
+
+/// Fails with [`Unresponsive`] if an added member with an untried setting has never served, and still does not.
+pub(crate) async fn ensure_added_members_serve(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
     let since = Instant::now();
     for member in admin.cluster().joining().await {
-        let own = suspect_settings(plan, &member);
         // The liveness probes need the rest of their time.
         let limit = (LIVENESS_LIMIT / 2).saturating_sub(since.elapsed());
-        if own.iter().any(|setting| !proven.contains(setting))
-            && admin.wait_ready(&member, limit).await.is_err()
-            && admin.cluster().is_running(&member).await
-        {
+        if has_untried_setting(plan, &member) && admin.wait_ready(&member, limit).await.is_err() {
             return Err(Unresponsive { member, since }.into());
         }
     }
