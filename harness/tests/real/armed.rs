@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::support::{GAUNTLET, Gauntlet, TestDir, dir_of, processes_naming, text};
+use crate::support::{Gauntlet, TestDir, dir_of, processes_naming, text};
 
 /// Runs a scenario on etcd 3.5.16, and asserts that its run has this exit code and verdict.
 fn comes_to(scenario: &Path, code: i32, verdict: &str) -> serde_json::Value {
@@ -54,7 +54,8 @@ fn every_stage_is_hit_and_survived() {
 #[test]
 #[ignore = "slow"]
 fn a_store_that_cannot_be_armed_is_killed_all_the_same() {
-    let store = format!("cmd:'{GAUNTLET}' store {{etcd_flags}}");
+    let binary = env!("CARGO_BIN_EXE_gauntlet");
+    let store = format!("cmd:'{binary}' store {{etcd_flags}}");
     for scenario in ["defrag-crash", "auth-member-crash"] {
         // Two kills stand in for stages, and one is a step of its own.
         assert_eq!(count_records(scenario, &store, 1, "kill"), 3, "{scenario}");
