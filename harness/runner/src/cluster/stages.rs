@@ -8,7 +8,7 @@ use std::path::Path;
 use scenarios::plan::{Arm, StoreKind};
 
 use super::{Cluster, Options, functions};
-use crate::run::capabilities::Capability;
+use crate::system::capability::Capability;
 
 impl Cluster {
     /// Reduces a staged kill to the location that can be armed in this member. `None` if neither can.

@@ -1,6 +1,7 @@
 //! The interface to the operating system that all commands share: the terminal, signals, output files and the
 //! machine's capacity.
 
+pub(crate) mod capability;
 pub(crate) mod capacity;
 pub mod console;
 #[doc(hidden)]
