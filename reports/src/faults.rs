@@ -1,6 +1,6 @@
 //! Converts the recorded nemesis steps to spans of time, and relates them to client requests.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use checker::history::{FaultAction, FaultPhase, FaultRecord};
 use checker::run::Run;
@@ -205,7 +205,10 @@ pub(crate) fn count_effective(plan: &Plan, spans: &[FaultSpan<'_>]) -> u64 {
         Some(Action::PowerCycle { .. }) if span.state == FaultState::Failed => true,
         _ if span.state != FaultState::Done => false,
         None => false,
-        Some(Action::Arm(arm)) => span.kind() == Some(FaultAction::Hit) && arm.act != Act::Report,
+        Some(Action::Arm(arm)) => {
+            matches!(span.kind(), Some(FaultAction::Hit | FaultAction::Kill))
+                && arm.act != Act::Report
+        }
         Some(Action::Gofail { .. } | Action::DelayThreads(_)) => {
             span.kind() == Some(FaultAction::Hit)
         }
@@ -274,10 +277,24 @@ fn exposure_between<'s, 'a>(
 ) -> FaultExposure<'s, 'a> {
     // A step that follows another, such as a restart, ends a fault and is not one itself.
     let is_fault = |row: &About| !row.quiet && row.after.is_none();
+    // An armed fault disturbs nothing before its first hit.
+    let mut hits: BTreeMap<usize, Interval> = BTreeMap::new();
+    for hit in spans
+        .iter()
+        .filter(|span| span.kind() == Some(FaultAction::Hit))
+    {
+        hits.entry(hit.step).or_insert((hit.from, hit.until)).1 = hit.until;
+    }
+    let is_arm = |span: &FaultSpan<'_>| span.action == "arm";
     let disturbing = spans
         .iter()
-        .filter(|span| span.state == FaultState::Done && about(span.action).is_some_and(is_fault));
+        .filter(|span| span.state == FaultState::Done && about(span.action).is_some_and(is_fault))
+        .filter(|span| !is_arm(span) || hits.contains_key(&span.step));
     let interval = |fault: &FaultSpan<'_>| {
+        if is_arm(fault) {
+            let (first, last) = hits[&fault.step];
+            return (first, last.saturating_add(aftermath));
+        }
         let next = spans.get(spans.partition_point(|span| span.from < fault.until));
         let undo = next.filter(|span| span.from == fault.until);
         let end = undo.and_then(|span| span.ended).unwrap_or(fault.until);
@@ -319,6 +336,20 @@ mod tests {
             targets: vec!["m2".into()],
             phase,
             detail: String::new(),
+        }
+    }
+
+    #[test]
+    fn requests_meet_an_armed_fault_only_from_its_hit() {
+        let records = [
+            fault(0, 10, "arm", FaultPhase::Begin),
+            fault(0, 20, "arm", FaultPhase::End),
+            fault(0, 50, "hit", FaultPhase::End),
+        ];
+        let requests = [(12, 14), (15, 25), (45, 55)];
+        for (recorded, met) in [(2, 0), (3, 1)] {
+            let spans = spans(&records[..recorded], 100);
+            assert_eq!(exposure_between(&spans, &requests, 5).requests, met);
         }
     }
 

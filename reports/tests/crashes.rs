@@ -132,6 +132,15 @@ fn assert_says(made: &Made, expected: &str) -> Story {
 }
 
 #[test]
+fn a_paused_member_is_not_killed_during_a_request_that_it_never_read() {
+    let mut script = Script::new("stage = 'before-copy'");
+    script.step(1, "pause", "m2", 50, FaultPhase::End);
+    script.ask("m2", DEFRAGMENT, 100..210, RESET);
+    script.kill("m2", 200, "kill");
+    assert_says(&script.made, "m2 was killed at ");
+}
+
+#[test]
 fn a_kill_is_during_defragmentation_only_if_it_interrupted_the_request() {
     for (member, time, error, expected) in [
         (
@@ -178,7 +187,7 @@ fn an_addition_lasts_from_its_request_until_the_new_member_serves() {
         (
             1150,
             "crash",
-            "during the addition of m4, as it sent the snapshot",
+            "during the addition of m4, as it sent a snapshot",
         ),
         (
             1900,

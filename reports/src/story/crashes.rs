@@ -214,6 +214,7 @@ impl<'r, 'a> Locator<'r, 'a> {
             if operation == Operation::MemberAdd
                 || op.member != exit.member
                 || !life.contains(&op.call)
+                || self.was_paused(&exit.member, op.call, exit.at)
             {
                 continue;
             }
@@ -233,6 +234,16 @@ impl<'r, 'a> Locator<'r, 'a> {
             }
         }
         landings
+    }
+
+    /// Whether a member was paused for this whole time, and so began no request.
+    fn was_paused(&self, member: &String, from: u64, until: u64) -> bool {
+        let is_own = |span: &&FaultSpan<'_>| span.targets.contains(member);
+        let mut own = self.recorded.faults.iter().filter(is_own);
+        // A new process is not paused.
+        let latest =
+            own.rfind(|span| span.from <= from && matches!(span.action, "pause" | "restart"));
+        latest.is_some_and(|span| span.kind() == Some(FaultAction::Pause) && span.until >= until)
     }
 
     fn in_additions(&self, at: u64) -> impl Iterator<Item = Landing> {

@@ -113,7 +113,7 @@ pub static STAGES: [Stage; 10] = [
     Stage {
         name: "leader-sends",
         operation: StagedOperation::MemberAdd,
-        phrase: "as it sent the snapshot",
+        phrase: "as it sent a snapshot",
         target: "leader",
         symbol: &["rafthttp.(*snapshotSender).send"],
         edge: Edge::Entry,

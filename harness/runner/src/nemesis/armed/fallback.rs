@@ -48,10 +48,16 @@ impl Nemesis {
         let Some(stage) = arm.kill_stage() else {
             return Ok(Some(arm.clone()));
         };
-        let located = self.admin.cluster().locate_stage(member, arm).await?;
-        if located.is_none()
-            && let Some(fault) = self.faults.table.lock().await.get_mut(&arm.fault)
-        {
+        let cluster = self.admin.cluster();
+        let is_adding =
+            !cluster.being_added().await.is_empty() || !cluster.joining().await.is_empty();
+        let located = cluster.locate_stage(member, arm).await?;
+        let mut table = self.faults.table.lock().await;
+        let Some(fault) = table.get_mut(&arm.fault) else {
+            return Ok(located);
+        };
+        fault.awaits_addition = stage.operation == StagedOperation::MemberAdd && !is_adding;
+        if located.is_none() {
             fault.pending_kills.push(PendingKill {
                 step,
                 fault: arm.fault.clone(),
@@ -70,7 +76,19 @@ impl Nemesis {
         operation: impl Future<Output = anyhow::Result<T>>,
     ) -> anyhow::Result<T> {
         let mut due = Vec::new();
-        for fault in self.faults.table.lock().await.values_mut() {
+        for (name, fault) in &mut *self.faults.table.lock().await {
+            // A member that lags also gets a snapshot, and so reaches some stages of an addition.
+            if matches!(action, Action::MemberAdd { .. })
+                && std::mem::take(&mut fault.awaits_addition)
+                && fault.needed
+                && fault.acted_since > 0
+            {
+                let why = format!("the fault {name:?} was hit before the addition began");
+                let recorder = self.admin.recorder();
+                recorder
+                    .fault(fault.step, "arm", &[], FaultPhase::Skipped, why)
+                    .await?;
+            }
             let pending = &mut fault.pending_kills;
             due.extend(pending.extract_if(.., |kill| kill.waits_for(action, targets)));
         }

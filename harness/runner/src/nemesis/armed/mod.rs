@@ -59,6 +59,8 @@ struct Fault {
     armed: Vec<WatchedFault>,
     /// Kills whose stage could not be armed.
     pending_kills: Vec<PendingKill>,
+    /// Whether the fault is a kill at a stage of an addition that has yet to begin.
+    awaits_addition: bool,
     /// How many threads that the fault held have resumed or exited.
     released: u64,
     /// Hits that triggered the fault in the whole run.
@@ -98,6 +100,7 @@ impl Nemesis {
             fault.holds_threads = holds_threads;
             fault.acted_since = 0;
             fault.killed.clear();
+            fault.awaits_addition = false;
             fault.pending_kills.clear();
             std::mem::take(&mut fault.armed)
         };
