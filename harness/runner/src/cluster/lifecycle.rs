@@ -242,6 +242,14 @@ impl Cluster {
             .await
     }
 
+    /// Whether a member has been removed, or may be at any moment.
+    pub(crate) async fn may_have_left(&self, name: &str) -> bool {
+        let may_have_left = self.of(name, |member| {
+            member.lifecycle.is_leaving || member.life() == Life::Removed
+        });
+        may_have_left.await == Some(true)
+    }
+
     pub(crate) async fn awaits_first_process(&self, name: &str) -> bool {
         let state = self.of(name, |member| member.lifecycle.state()).await;
         matches!(

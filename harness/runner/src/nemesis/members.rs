@@ -77,9 +77,9 @@ impl Nemesis {
         self.unless_removed(member, started).await
     }
 
-    /// Ignores an error in starting a member that a background step has removed meanwhile.
+    /// Ignores an error in starting a member that a background step is removing.
     async fn unless_removed(&self, member: &str, result: anyhow::Result<()>) -> anyhow::Result<()> {
-        if self.admin.cluster().was_removed(member).await {
+        if self.admin.cluster().may_have_left(member).await {
             Ok(())
         } else {
             result
