@@ -48,6 +48,7 @@
 //! | Is a history of etcd's key-value API linearizable? | [`linearizable::check`]: the order of revisions, near-linear | [`Outcome`](linearizable::Outcome): `Holds { order }`, `Violated { witness }`, `Inconclusive { reached, why }` |
 //! | Is a history of registers with unique values? | [`zones::check`]: Gibbons & Korach's zones; ignores revisions | [`Outcome`](zones::Outcome) |
 //! | Is a history of list-append transactions? | [`transactions::check`]: Elle's anomalies; ignores revisions | [`Outcome`](transactions::Outcome): the same three, with anomalies by name |
+//! | Is a history of any other object, or of your own model? | [`generic::check`]: exact methods for common types, then a search | [`Verdict`](generic::Verdict) |
 //! | Did a whole run meet its guarantees? | [`judge`]: all [`checks`] | [`Judgement`](verdict::Judgement), with its [`Exit`](verdict::Exit) |
 //!
 //! Every `Holds` is backed by an order that was replayed against each response, and every `Violated` by a
@@ -85,4 +86,5 @@ pub mod verdict;
 pub mod zones;
 
 pub use history;
+pub use linearizability as generic;
 pub use model;

@@ -36,6 +36,7 @@ pub enum Error {
 }
 
 pub mod export;
-pub mod generic;
 pub mod import;
-pub mod models;
+
+pub use checker::generic;
+pub use checker::generic::models;

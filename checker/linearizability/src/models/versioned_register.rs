@@ -1,5 +1,5 @@
 use super::{CasRegisterOp, Value};
-use crate::generic::Model;
+use crate::Model;
 
 /// A register with compare-and-set that starts empty at version 0. Each write increments the version.
 #[derive(Clone, Copy, Debug, Default)]
@@ -24,7 +24,8 @@ use VersionedOp::{Cas, Read, Write};
 
 impl VersionedOp {
     /// Splits the operation into its version and the equivalent unversioned operation.
-    pub(crate) fn parts(self) -> (Option<i64>, CasRegisterOp) {
+    #[doc(hidden)]
+    pub fn parts(self) -> (Option<i64>, CasRegisterOp) {
         match self {
             Read(version, seen) => (version, CasRegisterOp::Read(seen)),
             Write(version, value) => (version, CasRegisterOp::Write(value)),

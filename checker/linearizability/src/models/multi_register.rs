@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::Value;
-use crate::generic::Model;
+use crate::Model;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct MultiRegister {

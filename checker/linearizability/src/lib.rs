@@ -13,7 +13,7 @@
 //!    that does not begin in the initial state.
 //!
 //! ```
-//! use foreign::generic::{Model, Operation, Options, Verdict, check};
+//! use linearizability::{Model, Operation, Options, Verdict, check};
 //!
 //! /// A counter. An operation is a read (0 added) or an addition, and what it saw afterwards.
 //! #[derive(Clone)]
@@ -78,14 +78,17 @@
 //! preserve every legal order, so a weakened history that still fails proves the violation. If more than
 //! five operations remain, the core may start in the middle of the history, from every configuration that
 //! is reachable there ([`Witness::starts`]).
+#![forbid(unsafe_code)]
 
 mod budget;
 mod configuration;
 mod depth;
 mod frontier;
 mod machine;
+pub mod models;
 mod parts;
 mod plan;
+mod prefix;
 mod replay;
 mod search;
 mod shrink;
@@ -94,6 +97,7 @@ mod tables;
 mod witness;
 
 pub use parts::check;
+pub use prefix::order_before;
 pub use replay::replay;
 pub use shrink::{CoreOperation, Start};
 pub use starting_at::StartingAt;
@@ -116,6 +120,12 @@ pub trait Model: Clone + Sync {
 
     /// The state after an operation, or `None` if its result is impossible in `state`.
     fn step(&self, state: &Self::State, op: &Self::Op) -> Option<Self::State>;
+
+    /// Like [`step`](Self::step), but changes `state` in place, and returns whether the result is possible. Implement it if
+    /// states are expensive to copy.
+    fn apply(&self, state: &mut Self::State, op: &Self::Op) -> bool {
+        self.step(state, op).map(|next| *state = next).is_some()
+    }
 
     /// Whether the operation's result is possible in `state`.
     fn accepts(&self, state: &Self::State, op: &Self::Op) -> bool {

@@ -1,4 +1,4 @@
-use crate::generic::Model;
+use crate::Model;
 
 /// A mutex that starts free and does not track its owner.
 #[derive(Clone, Copy, Debug, Default)]

@@ -1,7 +1,7 @@
 use std::collections::HashSet;
 
 use super::{Value, unknown_where};
-use crate::generic::{Model, Operation};
+use crate::{Model, Operation};
 
 /// A register that starts empty.
 #[derive(Clone, Copy, Debug, Default)]

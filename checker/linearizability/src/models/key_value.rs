@@ -2,7 +2,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use super::{by_key, unknown_where};
-use crate::generic::{Model, Operation};
+use crate::{Model, Operation};
 
 /// A map from keys to strings, all initially empty.
 #[derive(Clone, Debug, Default)]

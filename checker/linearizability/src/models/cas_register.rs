@@ -1,7 +1,7 @@
 use std::collections::HashSet;
 
 use super::{Value, unknown_where};
-use crate::generic::{Model, Operation};
+use crate::{Model, Operation};
 
 /// A register with compare-and-set that starts empty: the object of most of Jepsen's tests.
 #[derive(Clone, Copy, Debug, Default)]

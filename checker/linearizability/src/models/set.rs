@@ -1,7 +1,7 @@
 use std::collections::{BTreeSet, HashSet};
 
 use super::{by_key, unknown_where};
-use crate::generic::{Model, Operation};
+use crate::{Model, Operation};
 
 /// A set that starts empty.
 #[derive(Clone, Copy, Debug, Default)]

@@ -1,7 +1,7 @@
 use std::collections::{HashSet, VecDeque};
 
 use super::unknown_where;
-use crate::generic::{Model, Operation};
+use crate::{Model, Operation};
 
 /// A first-in-first-out queue that starts empty.
 #[derive(Clone, Copy, Debug, Default)]

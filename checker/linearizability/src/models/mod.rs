@@ -1,4 +1,4 @@
-//! Sequential specifications of common objects, for the [generic engine](crate::generic).
+//! Sequential specifications of common objects, for the [generic engine](crate).
 
 mod cas_register;
 mod key_value;
@@ -20,7 +20,7 @@ pub use versioned_register::{VersionedOp, VersionedRegister};
 
 use std::collections::BTreeMap;
 
-use crate::generic::Operation;
+use crate::Operation;
 
 /// A register's content; `None` before the first write.
 pub type Value = Option<i64>;
