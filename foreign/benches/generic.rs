@@ -1,13 +1,8 @@
 //! Benchmarks the generic engine on generated histories with revisions and, if available, on recorded
-//! histories, and the naive search on those that it can finish. Measures the thread's CPU time.
-//!
-//! Without a filter, or with the filter `figures`, it also prints the speedup over the naive search, the
-//! growth of time with history length, and peak memory (`VmHWM` of a child process per case).
+//! histories. Measures the thread's CPU time.
 
 #[path = "support/corpus.rs"]
 mod corpus;
-#[path = "support/figures.rs"]
-mod figures;
 #[path = "support/lean.rs"]
 mod lean;
 
@@ -115,10 +110,6 @@ fn recorded(criterion: &mut Criterion) {
 }
 
 fn main() {
-    if let Some(operations) = figures::asked_for_memory() {
-        figures::print_memory(operations);
-        return;
-    }
     let mut criterion = criterion::Criterion::default()
         .with_measurement(CpuTime)
         .sample_size(10)
@@ -129,12 +120,5 @@ fn main() {
     revisions(&mut criterion);
     stale_read(&mut criterion);
     recorded(&mut criterion);
-    let measuring = std::env::args().any(|arg| arg == "--bench");
-    let filtered = std::env::args().skip(1).any(|arg| !arg.starts_with("--"));
-    if measuring && (!filtered || std::env::args().any(|arg| arg == "figures")) {
-        figures::ratios();
-        figures::scaling();
-        figures::memory();
-    }
     criterion.final_summary();
 }

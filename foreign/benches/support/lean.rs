@@ -83,16 +83,6 @@ impl Model for Revisions {
     }
 }
 
-/// The same model, for the naive search.
-impl testkit::wgl::Model for Revisions {
-    type State = State;
-    type Operation = Op;
-
-    fn step(state: &State, op: &Op) -> Option<State> {
-        Model::step(&Self, state, op)
-    }
-}
-
 /// Generates a history in call order. If `lossy`, some puts get no response.
 pub(crate) fn history(operations: usize, clients: u32, lossy: bool) -> Vec<Operation<Op>> {
     // Keys and values are a letter followed by a number.
