@@ -83,8 +83,11 @@
 mod budget;
 mod configuration;
 mod depth;
+mod events;
 mod frontier;
 mod machine;
+#[cfg(doctest)]
+mod manual;
 pub mod models;
 mod parts;
 mod plan;
@@ -92,14 +95,19 @@ mod prefix;
 mod replay;
 mod search;
 mod shrink;
+#[cfg(any(test, feature = "stateright"))]
+mod spec;
 mod starting_at;
 mod tables;
 mod witness;
 
+pub use events::{Event, EventError, history_from_events};
 pub use parts::check;
 pub use prefix::order_before;
 pub use replay::replay;
 pub use shrink::{CoreOperation, Start};
+#[cfg(any(test, feature = "stateright"))]
+pub use spec::{Spec, SpecOp};
 pub use starting_at::StartingAt;
 pub use witness::{Refused, Survivor, Witness};
 
