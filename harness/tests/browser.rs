@@ -3,6 +3,7 @@
 
 mod devtools;
 mod explorer;
+mod order;
 use crate::server;
 use crate::synthetic;
 

@@ -4,6 +4,8 @@
 //! etcd has the same records as a run. Any other has only [`Operation`]s in words, and an order in place of times.
 
 pub mod index;
+pub mod order;
+pub(crate) mod own_model;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,8 +36,8 @@ pub struct History {
     pub format: &'static str,
     pub model: &'static str,
     pub build: &'static str,
-    /// The `gauntlet check` command that gives this verdict.
-    pub command: String,
+    /// The `gauntlet check` command that gives this verdict. `None` for a user's own model.
+    pub command: Option<String>,
     pub verdict: Verdict,
     pub exit: Exit,
     pub checks: Vec<CheckReport>,
@@ -66,6 +68,8 @@ pub struct Operation {
     pub text: String,
     /// Its place in the file: `lines 5 and 6`.
     pub lines: String,
+    /// `None` if it is not in the order that the page draws.
+    pub placement: Option<order::Placement>,
 }
 
 impl Operation {
@@ -99,6 +103,12 @@ pub fn html(mut history: History) -> String {
         &history,
         &story::imported::of(&recorded, &history),
     )
+}
+
+pub(crate) fn last_to_return(finding: &Finding, operations: &[Operation]) -> Option<usize> {
+    let cited = finding.operations.iter().map(|index| *index as usize);
+    let returns = cited.filter_map(|index| Some((operations.get(index)?.ret, index)));
+    returns.max().map(|(_, index)| index)
 }
 
 /// A plan without clients or steps.
@@ -217,6 +227,15 @@ impl History {
                 .chain(&mut finding.odd)
                 .for_each(&mut rename);
         }
+    }
+
+    /// The index of the [`Operation`] that fits nowhere: the last to return of those that the violation cites.
+    pub fn impossible(&self) -> Option<usize> {
+        let check = self
+            .checks
+            .iter()
+            .find(|check| check.verdict == Verdict::Violated)?;
+        last_to_return(check.findings.first()?, &self.operations)
     }
 
     /// Gives each finding the time of the last [`Operation`] that it cites.

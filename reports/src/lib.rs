@@ -7,6 +7,7 @@
 //!
 //! Start reading at [`Story::of`], which derives the summary that opens every report of a run. [`html`] and
 //! [`witness_text`] render it with the evidence from a [`Report`]. [`suite`] renders the results of many runs.
+//! [`write_history_page`] draws a history of your own model.
 //!
 //! ```no_run
 //! use checker::run::{About, Recorded, Run};
@@ -67,6 +68,7 @@ pub use commands::{
 };
 pub use crash_states::kept_state_commands;
 pub use faults::NO_EFFECT;
+pub use imported::own_model::write_history_page;
 pub use long_run::{SealedSegments, summarize_segment};
 pub use member_files::{
     LogEntry, LogEvent, LogLevel, MemberFiles, RaftEntry, StackFrame, StackGroup,

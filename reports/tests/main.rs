@@ -6,6 +6,7 @@ mod context;
 mod coverage;
 mod crashes;
 mod long_run;
+mod own_model;
 mod pages;
 mod suite;
 mod synthetic;

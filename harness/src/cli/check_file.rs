@@ -110,7 +110,7 @@ impl Args {
         words.join(" ")
     }
 
-    fn options<'a>(&'a self, stop: &'a AtomicBool) -> Options<'a> {
+    pub(super) fn options<'a>(&'a self, stop: &'a AtomicBool) -> Options<'a> {
         let processors = || std::thread::available_parallelism().map_or(1, usize::from);
         Options {
             model: self.model.as_deref(),

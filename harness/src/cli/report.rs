@@ -1,14 +1,17 @@
 //! `gauntlet report`.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
 
+use checker::generic::{self, Model};
 use checker::history::words::printable;
 use checker::history::{Folder, Record};
 use checker::verdict::{Exit, Judgement, Verdict};
-use foreign::import::judge::list_operations;
+use foreign::import::judge::{ObjectVisitor, Options, list_operations, visit_objects};
 use foreign::import::{EtcdHistory, History};
-use reports::imported;
+use reports::imported::{self, order::Replay};
+use runner::judging::search::SearchTimer;
 use runner::judging::{self, Sealed, StoredRun};
 use runner::run::SearchStatus;
 use runner::run::archive::Archive;
@@ -106,14 +109,77 @@ fn render_archived_run(args: &Args, archive: &Archive) -> anyhow::Result<String>
 /// `None` if too little of a truncated file is left.
 fn render_history(args: &Args, archive: Option<&Archive>) -> anyhow::Result<Option<String>> {
     let stop = file::stop_flag()?;
+    let started = Instant::now();
     let Some((read, history)) = file::read_and_judge(&args.path, archive, &args.file, &stop)?
     else {
         return Ok(None);
     };
     let command = args.file.command("check", &args.path);
-    Ok(Some(imported::html(to_page(
-        &args.path, command, &read, history,
-    ))))
+    if matches!(history, History::Etcd(_)) {
+        return Ok(Some(imported::html(to_page(
+            &args.path, command, &read, history,
+        ))));
+    }
+    let mut page = list_page(&args.path, command, &read, &history);
+    let time_left = args.file.timeout().saturating_sub(started.elapsed());
+    let _timer = SearchTimer::with_flag(time_left, stop.clone());
+    let options = args.file.options(&stop);
+    visit_objects(
+        &history,
+        options.initial,
+        AddOrder {
+            page: &mut page,
+            options,
+        },
+    );
+    Ok(Some(imported::html(page)))
+}
+
+/// Adds the order to the page of a pass or a violation.
+struct AddOrder<'a> {
+    page: &'a mut imported::History,
+    options: Options<'a>,
+}
+
+impl ObjectVisitor for AddOrder<'_> {
+    fn visit<M: Model>(
+        self,
+        model: &M,
+        history: &[generic::Operation<M::Op>],
+        objects: &[Vec<usize>],
+        describe: impl Fn(&M::State, &M::Op) -> String,
+    ) {
+        let impossible = self.page.impossible();
+        if impossible.is_none() && self.page.verdict != Verdict::Holds {
+            return;
+        }
+        let defaults = generic::Options::default();
+        let options = generic::Options {
+            configurations_max: self
+                .options
+                .configurations_max
+                .unwrap_or(defaults.configurations_max),
+            bytes_max: self.options.bytes_max,
+            stop: self.options.stop,
+            ..defaults
+        };
+        let replay = Replay {
+            model,
+            history,
+            impossible,
+            describe,
+            options,
+        };
+        replay.search(objects, &mut self.page.operations);
+        if options
+            .stop
+            .is_some_and(|stop| stop.load(Ordering::Relaxed))
+        {
+            errln!(
+                "gauntlet: warning: the search was stopped, so the page may lack part of the order; raise --timeout"
+            );
+        }
+    }
 }
 
 /// The content of a history's page. `command` checks the history at `path`.
@@ -123,7 +189,21 @@ pub(super) fn to_page(
     read: &file::Read,
     history: History,
 ) -> imported::History {
-    let operations = list_operations(&history)
+    let mut page = list_page(path, command, read, &history);
+    if let History::Etcd(history) = history {
+        add_records(&mut page, history);
+    }
+    page
+}
+
+/// A page with the verdict and the operations, but without the order or etcd's records.
+fn list_page(
+    path: &Path,
+    command: String,
+    read: &file::Read,
+    history: &History,
+) -> imported::History {
+    let operations = list_operations(history)
         .into_iter()
         .map(|listed| imported::Operation {
             process: listed.origin.process,
@@ -133,13 +213,14 @@ pub(super) fn to_page(
             keys: listed.keys,
             text: listed.text,
             lines: listed.origin.to_string(),
+            placement: None,
         });
-    let mut page = imported::History {
+    imported::History {
         file: path.display().to_string(),
         format: read.format.name(),
         model: read.judged.model,
         build: runner::BUILD,
-        command,
+        command: Some(command),
         verdict: read.judged.verdict(),
         exit: read.judged.exit(),
         checks: read.judged.checks().cloned().collect(),
@@ -150,11 +231,7 @@ pub(super) fn to_page(
         places: Default::default(),
         operations: operations.collect(),
         records: Default::default(),
-    };
-    if let History::Etcd(history) = history {
-        add_records(&mut page, history);
     }
-    page
 }
 
 /// Moves an etcd history into its page. The clients of a robustness report get the numbers of their directories.

@@ -10,7 +10,7 @@ import { count, moment, sourceOf } from "./words.js";
  * @typedef {{ name: string, top: number, height: number, rows: Row[] }} Band A track of marks, or a lane of requests.
  */
 
-export const ROOM = { axis: 22, top: 36, right: 8, track: 18, lane: 12, labelledLane: 10, lanes: 480, evidence: 40 };
+export const ROOM = { axis: 22, top: 36, right: 8, track: 18, lane: 12, genericLane: 22, labelledLane: 10, lanes: 480, evidence: 40 };
 
 /**
  * The height depends on neither the zoom, the filters nor the selection, so nothing below the figure moves.
@@ -39,10 +39,11 @@ export function layout(width, plot) {
  * @param {number} top
  */
 function stackBands(top) {
-  const room = Math.min(run.lanes.length * ROOM.lane, ROOM.lanes);
+  const laneMax = run.generic ? ROOM.genericLane : ROOM.lane;
+  const room = Math.min(run.lanes.length * laneMax, ROOM.lanes);
   const isCrowded = room < run.lanes.length * ROOM.labelledLane;
   const lanes = run.lanes.filter(({ rows }) => !isCrowded || rows.some((row) => row.isMatch));
-  const laneHeight = Math.min(room / Math.max(lanes.length, 1), ROOM.lane);
+  const laneHeight = Math.min(room / Math.max(lanes.length, 1), laneMax);
   /** @type {(name: string, rows: Row[], height: number) => Band} */
   const band = (name, rows, height) => ({ name, rows, height, top: (top += height) - height });
   const tracks = [["Faults", "fault"], ["Findings", "finding"]].flatMap(([name, kind]) => {

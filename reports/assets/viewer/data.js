@@ -7,7 +7,8 @@
  * @typedef {{ key: string, value: string | null, modified: number, created: number, version: number, lease: string | null }} Version
  * @typedef {{ role: typeof ROLES[number], version: Version }} Shown
  * @typedef {{ of: RowId, text: string, peer: RowId | null }} Expected
- * @typedef {{ mark: string | null, notes: string[], untimed: boolean, cites: RowId[], expected: Expected[], impossible: RowId | null }} Extra
+ * @typedef {{ mark: string | null, notes: string[], untimed: boolean, cites: RowId[], expected: Expected[], impossible: RowId | null, placement?: Placement }} Extra
+ * @typedef {{ part: number, step: { position: number, before: string, after: string, pending: boolean } | null, end: string | null }} Placement
  * @typedef {{ client: number | null, member: string, rows: Row[] }} Lane
  * @typedef {(number | [number])[]} Deltas
  */

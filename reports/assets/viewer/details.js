@@ -1,6 +1,7 @@
 // The pane that shows the selected row in full.
-import { allFindings, findRow, findRows, run, sortedFindings } from "./data.js";
+import { allFindings, findRow, findRows, impossibleOf, run, sortedFindings } from "./data.js";
 import { button, byId, element } from "./dom.js";
+import { orderDetails } from "./order.js";
 import { reveal, select, state, update } from "./state.js";
 import { count, countPadding, lasting, moment, sourceOf, unpadded, valueText } from "./words.js";
 /** @import { Kind, Row, Shown, Version } from "./data.js" */
@@ -107,6 +108,7 @@ function findingDetails(finding) {
   return [
     element("p", "odd", result),
     element("p", "", text),
+    ...orderDetails(impossibleOf(finding)),
     element("ul", "quiet", ...(extra?.notes ?? []).map((note) => element("li", "", unpadded(note)))),
     ...titled("Evidence", findRows(extra?.cites ?? []).map(rowLink)),
     (wrong && comparison(wrong, [finding])) ?? "",
@@ -120,6 +122,7 @@ function recordDetails(row) {
   const request = (row.kind === "watch" && findRow(["request", row.watch ?? -1])) || row;
   return [
     element("pre", "subject", [countPadding(request.text), ...(row.extra?.notes ?? [])].join("\n")),
+    ...orderDetails(row),
     ...(compared ? [compared] : isRequest(row) ? titled("Response", response(row)) : response(row)),
     ...titled("Cited by", citing.map(rowLink)),
   ];

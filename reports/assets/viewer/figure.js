@@ -5,6 +5,7 @@ import { drawCurves } from "./curves.js";
 import { revisionAt, run } from "./data.js";
 import { byId, element } from "./dom.js";
 import { bandsOf, drawLanes } from "./lanes.js";
+import { drawOrder } from "./order.js";
 import { painter } from "./paint.js";
 import { isInView, observers, state } from "./state.js";
 import { drawLeaders, drawOutages, drawTracks } from "./tracks.js";
@@ -32,7 +33,7 @@ function draw(width = figure.clientWidth, plot = figure.closest(".full") ? 90 : 
   const ctx = /** @type {CanvasRenderingContext2D} */ (canvas.getContext("2d"));
   ctx.scale(density, density);
   const paint = painter(ctx);
-  for (const layer of [drawOutages, drawAxes, drawCurves, drawLeaders, drawTracks, drawLanes, drawCounterexample]) layer(drawn, paint);
+  for (const layer of [drawOutages, drawAxes, drawCurves, drawLeaders, drawTracks, drawLanes, drawOrder, drawCounterexample]) layer(drawn, paint);
   axisCanvas.width = canvas.width;
   axisCanvas.height = Math.round(ROOM.axis * density);
   if (canvas.width) axisCanvas.getContext("2d")?.drawImage(canvas, 0, 0);

@@ -1,7 +1,7 @@
 // Draws every client's requests and watch messages. Rows that the filters exclude are faded, and so are those
-// that do not prove the selected finding.
+// that neither prove the selected finding nor are in the order before it.
 import { ROOM } from "./axes.js";
-import { findRows, isWatchRequest, run } from "./data.js";
+import { findRows, impossibleOf, isWatchRequest, run } from "./data.js";
 import { isInView, state } from "./state.js";
 import { unpadded } from "./words.js";
 /** @import { Band, Sheet } from "./axes.js" */
@@ -10,6 +10,8 @@ import { unpadded } from "./words.js";
 
 /** The width in pixels from which a bar has a label. */
 const LABELLED_BAR = 36;
+/** A taller lane leaves room between the bars for the order. */
+const BAR_HEIGHT_MAX = 15;
 
 /**
  * The part of a lane that has one colour. `thick` and `thin` hold the left and right edges of unlabelled bars.
@@ -24,11 +26,12 @@ export function drawLanes(sheet, paint) {
   const bands = sheet.members.flatMap(({ lanes }) => lanes), hasLabels = bands.every(({ height }) => height >= ROOM.labelledLane);
   const layers = run.lanes.map(() => ({ faded: emptyLayer(), plain: emptyLayer(), cited: emptyLayer() }));
   const proving = new Set(findRows(state.finding?.extra?.cites ?? [])), isFocused = state.selected === state.finding && proving.size > 0;
+  const violatedPart = impossibleOf(state.finding)?.extra?.placement?.part ?? -1;
   // One pass over all rows is several times faster than one per lane, whose rows are scattered in memory.
   for (const row of run.rows) {
     if (row.lane < 0 || !isInView(row)) continue;
     const { faded, plain, cited } = layers[row.lane], isCited = state.finding ? proving.has(row) : row.isCited;
-    const layer = !row.isMatch ? faded : isCited ? cited : isFocused ? faded : plain;
+    const layer = !row.isMatch ? faded : isCited ? cited : isFocused && row.extra?.placement?.part !== violatedPart ? faded : plain;
     const a = sheet.x(row.at), b = sheet.x(row.until);
     if (isWatchRequest(row)) layer.watches.push(row);
     else if (hasLabels && b - a >= LABELLED_BAR) layer.labelled.push(row);
@@ -70,12 +73,13 @@ function drawLayer(sheet, paint, lane, layer, isCited) {
     for (x = Math.max(x, sheet.x(at)); x <= sheet.x(until); x += 4) ctx.fillRect(x, y - 0.5, 1.5, 1);
   }
   drawSpans(layer.thin, least);
-  drawSpans(layer.thick, Math.max(lane.height * (isCited ? 0.9 : 0.55), 1));
+  drawSpans(layer.thick, Math.min(Math.max(lane.height * (isCited ? 0.9 : 0.55), 1), BAR_HEIGHT_MAX));
   for (const row of layer.labelled) drawLabelledBar(paint, lane, row, sheet.x(row.at), sheet.x(row.until) - sheet.x(row.at) - 0.8, isCited);
 }
 
 /** @type {(paint: Paint, lane: Band, row: Row, x: number, width: number, isCited: boolean) => void} */
-function drawLabelledBar(paint, { top, height }, row, x, width, isCited) {
+function drawLabelledBar(paint, lane, row, x, width, isCited) {
+  const height = Math.min(lane.height, BAR_HEIGHT_MAX), top = lane.top + (lane.height - height) / 2;
   const { ctx, colour } = paint, words = unpadded(row.text).slice(0, width / 3), y = top + height / 2;
   ctx.save();
   ctx.beginPath();

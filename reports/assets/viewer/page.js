@@ -6,6 +6,7 @@ import { startExplorer } from "./explorer.js";
 import { figure, startFigure } from "./figure.js";
 import { startInput } from "./input.js";
 import { startLink } from "./link.js";
+import { startOrder } from "./order.js";
 import { startWindow } from "./window.js";
 
 async function start() {
@@ -14,6 +15,7 @@ async function start() {
   if (run.end >= 600e6) byId("explorer").style.setProperty("--time-width", "96px");
   // Only `gauntlet serve` renders the reports of other segments on demand.
   for (const links of selectAll("[data-served]")) links.hidden = !["localhost", "127.0.0.1", "[::1]"].includes(location.hostname);
+  startOrder();
   startExplorer();
   startInput();
   startWindow();

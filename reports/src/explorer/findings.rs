@@ -6,6 +6,7 @@ use harm::ClientFinding;
 
 use super::row::{Expected, Kind, Row, RowId, Severity, Tag};
 use super::watches::message_at;
+use crate::imported::last_to_return;
 use crate::recorded::{CITED_MAX, Recorded};
 use crate::story::{faulty_members, first_violation, wrong_response};
 use crate::{Story, capital, clip};
@@ -70,12 +71,11 @@ fn impossible(
     if guarantee != Guarantee::Linearizable {
         return None;
     }
-    let of_etcd = cited.iter().map(|op| (op.ret, op.id.into()));
-    let of_others = finding.operations.iter().filter_map(|index| {
-        let operation = recorded.operations().get(*index as usize)?;
-        Some((operation.ret, RowId::request(*index)))
-    });
-    of_etcd.chain(of_others).max().map(|(_, id)| id)
+    if let Some(index) = last_to_return(finding, recorded.operations()) {
+        return Some(RowId::request(index as u64));
+    }
+    let returns = cited.iter().map(|op| (op.ret, RowId::from(op.id)));
+    returns.max().map(|(_, id)| id)
 }
 
 fn store_row<'a>(

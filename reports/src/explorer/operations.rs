@@ -24,6 +24,9 @@ pub(super) fn row(id: RowId, operation: &Operation) -> Row<'static> {
     if operation.describe_failure().is_some() {
         row.severity = Severity::Warning;
     }
+    if let Some(placement) = &operation.placement {
+        row.extra().placement = Some(placement.clone());
+    }
     let keys = operation.keys.iter().take(KEYS_MAX);
     row.tags = keys
         .map(|key| Tag::Key(truncate(key.trim_matches('"').to_owned(), VALUE_CHARS)))

@@ -7,6 +7,8 @@ use checker::history::{Bytes, KeyValue};
 use checker::run::OperationId;
 use serde::Serialize;
 
+use crate::imported::order::Placement;
+
 /// The maximum number of key-values kept of one response or watch message.
 const VERSIONS_MAX: usize = 2_000;
 
@@ -100,6 +102,8 @@ pub(super) struct Extra {
     pub(super) expected: Vec<Expected>,
     /// The cited response that is wrong or, if any of them may be, that is impossible after the others.
     pub(super) impossible: Option<RowId>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) placement: Option<Placement>,
 }
 
 /// What a finding expected in place of a response.
@@ -205,11 +209,11 @@ impl<'a> Row<'a> {
 
     /// An estimate of the row's size in the page, in bytes before compression.
     pub(super) fn size(&self) -> usize {
-        let notes = self
-            .extra
-            .as_ref()
-            .map_or(0, |extra| extra.notes.iter().map(String::len).sum());
-        self.text.len() + self.result.len() + notes + 32 * (self.tags.len() + self.versions.len())
+        let extra = self.extra.as_ref().map_or(0, |extra| {
+            extra.notes.iter().map(String::len).sum::<usize>()
+                + extra.placement.as_ref().map_or(0, Placement::size)
+        });
+        self.text.len() + self.result.len() + extra + 32 * (self.tags.len() + self.versions.len())
     }
 }
 

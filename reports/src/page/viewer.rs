@@ -11,7 +11,7 @@ use crate::story::is_about_outage;
 use crate::{Story, clock, members};
 
 /// The script's modules, each after those that it imports.
-const MODULES: [&str; 21] = [
+const MODULES: [&str; 22] = [
     include_str!("../../assets/copy.js"),
     include_str!("../../assets/viewer/data.js"),
     include_str!("../../assets/viewer/words.js"),
@@ -24,6 +24,7 @@ const MODULES: [&str; 21] = [
     include_str!("../../assets/viewer/tracks.js"),
     include_str!("../../assets/viewer/curves.js"),
     include_str!("../../assets/viewer/lanes.js"),
+    include_str!("../../assets/viewer/order.js"),
     include_str!("../../assets/viewer/counterexample.js"),
     include_str!("../../assets/viewer/figure.js"),
     include_str!("../../assets/viewer/input.js"),
@@ -179,9 +180,15 @@ fn legend(recorded: &Recorded<'_>, story: &Story) -> Markup {
         @if recorded.operations().is_empty() {
             "Curves are the revision of each member, which every write raises. Below them are each client's requests: bars succeeded, thin lines did not, dotted lines are watches with their messages"
         } @else {
-            "Operations that cannot affect the verdict are omitted. Of the others, bars have a result, thin lines failed or have an unknown outcome"
+            @if recorded.import.is_some_and(|history| history.command.is_some()) { "Operations that cannot affect the verdict are omitted. " }
+            "Bars have a result, thin lines failed or have an unknown outcome"
         }
         @if story.verdict != Verdict::Holds { ", and highlighted ones prove the chosen finding. The top lanes repeat those requests, with an arrow wherever one ended before another began" } ". "
+        @if recorded.operations().iter().any(|operation| operation.placement.is_some()) {
+            "Dots are linearization points: when each operation takes effect in one legal order, joined for each key. "
+            @if story.verdict == Verdict::Violated { "They end at the cross, on the operation that fits nowhere. A key has none if no order was found for it. " }
+            "Select an operation to see the state before and after it. "
+        }
         @if recorded.run.traffic().is_empty() && recorded.operations().is_empty() { "The history has no requests. " }
         span.keys { "Press ? for the keys. The page's address links to the current view." }
     }

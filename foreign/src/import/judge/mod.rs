@@ -11,6 +11,7 @@ mod objects;
 mod observed;
 mod regardless;
 mod sources;
+mod visit;
 mod words;
 
 pub use bare::judge_bare;
@@ -18,6 +19,8 @@ pub use bare::judge_bare;
 pub use failed_writes::cite_failed_write;
 #[doc(hidden)]
 pub use listing::{ListedOperation, list_operations};
+#[doc(hidden)]
+pub use visit::{ObjectVisitor, visit_objects};
 
 use std::sync::atomic::AtomicBool;
 

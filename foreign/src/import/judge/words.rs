@@ -1,5 +1,7 @@
 //! Describes operations and states for reports.
 
+use std::collections::BTreeSet;
+
 use crate::generic::{Model, StartingAt};
 use crate::import::Values;
 use crate::models::{
@@ -19,6 +21,11 @@ pub(super) trait Describe: Model {
     fn describe(op: &Self::Op, is_known: bool, values: &Values) -> String;
 
     fn state(state: &Self::State, values: &Values) -> String;
+
+    /// Like [`state`](Self::state), but of a large state it shows the part that `op` reads or changes.
+    fn state_for(&self, state: &Self::State, _op: &Self::Op, values: &Values) -> String {
+        Self::state(state, values)
+    }
 }
 
 impl<M: Describe> Describe for StartingAt<M> {
@@ -122,6 +129,22 @@ impl Describe for MultiRegister {
             _ => listed + ", …",
         }
     }
+
+    fn state_for(&self, state: &Self::State, op: &Self::Op, values: &Values) -> String {
+        let mut keys: BTreeSet<i64> = op.iter().map(|access| access.key).collect();
+        if state.len() <= ELEMENTS_MAX {
+            keys.extend(state.keys());
+        }
+        let entry = |key: &i64| {
+            let held = state.get(key).unwrap_or(&self.initial);
+            format!("{} = {}", values.atom(*key), value(*held, values))
+        };
+        let mut listed: Vec<_> = keys.iter().map(entry).collect();
+        if state.keys().any(|key| !keys.contains(key)) {
+            listed.push("…".to_owned());
+        }
+        listed.join(", ")
+    }
 }
 
 impl Describe for VersionedRegister {
@@ -171,6 +194,11 @@ impl Describe for KeyValue {
         }
         listed.join(" and ")
     }
+
+    fn state_for(&self, state: &Self::State, op: &KeyValueOp, _: &Values) -> String {
+        let held = state.get(op.key()).map_or("", String::as_str);
+        format!("{:?} is {}", op.key(), shorten(held))
+    }
 }
 
 impl Describe for Set {
@@ -198,6 +226,34 @@ impl Describe for Set {
     fn state(state: &Self::State, values: &Values) -> String {
         format!("the set holds {}", elements(state.iter(), values))
     }
+
+    fn state_for(&self, state: &Self::State, op: &SetOp, values: &Values) -> String {
+        if state.len() <= ELEMENTS_MAX {
+            return Self::state(state, values);
+        }
+        let centre = match op {
+            SetOp::Add(element) | SetOp::Remove(element) | SetOp::Contains(element, _) => *element,
+            SetOp::Read(read) => *read.symmetric_difference(state).next().unwrap_or(&i64::MIN),
+        };
+        let below = state.range(..centre).rev().take(ELEMENTS_MAX / 2);
+        let above = state.range(centre..).take(ELEMENTS_MAX / 2);
+        let near: BTreeSet<i64> = below.chain(above).copied().collect();
+        let start = if near.first() == state.first() {
+            ""
+        } else {
+            "… "
+        };
+        let end = if near.last() == state.last() {
+            ""
+        } else {
+            " …"
+        };
+        let near = elements(near.iter(), values);
+        format!(
+            "the set holds {start}{near}{end} ({} elements)",
+            state.len()
+        )
+    }
 }
 
 impl Describe for Queue {
@@ -215,6 +271,16 @@ impl Describe for Queue {
 
     fn state(state: &Self::State, values: &Values) -> String {
         format!("the queue holds {}", elements(state.iter(), values))
+    }
+
+    fn state_for(&self, state: &Self::State, _: &QueueOp, values: &Values) -> String {
+        let count = state.len();
+        if count <= ELEMENTS_MAX {
+            return Self::state(state, values);
+        }
+        let front = elements(state.range(..ELEMENTS_MAX / 2), values);
+        let back = elements(state.range(count - ELEMENTS_MAX / 2..), values);
+        format!("the queue holds {front} … {back} ({count} elements)")
     }
 }
 
