@@ -1,5 +1,6 @@
 //! Decides which responses a contradiction is blamed on, and excludes them from later rounds.
 
+use super::disagreements::Disagreement;
 use super::explain::Explainer;
 use super::facts::Facts;
 use super::layout::Conflict;
@@ -71,6 +72,31 @@ impl Exclusions {
             self.wrong_writes.extend(write);
             if is_independent {
                 add(&mut witness, finding);
+            }
+        }
+        witness
+    }
+
+    /// Reports responses that disagree, and excludes both unless other responses tell which is wrong.
+    pub(super) fn blame_disagreements(
+        &mut self,
+        pairs: &[Disagreement],
+        input: SearchInput,
+    ) -> Vec<Finding> {
+        let mut exclude = |op: Op| {
+            let operation = &input.operations.all[op];
+            let part = match operation.role {
+                Role::Write(_) => ExcludedPart::ReturnedData,
+                _ => ExcludedPart::ReadData,
+            };
+            self.left_out.answer(operation.id, part);
+        };
+        let mut witness = Vec::new();
+        for pair in pairs {
+            add(&mut witness, Explainer::of(input).disagreement(pair));
+            exclude(pair.op);
+            if !pair.is_outvoted {
+                exclude(pair.witness.op);
             }
         }
         witness

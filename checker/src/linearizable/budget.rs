@@ -42,12 +42,18 @@ impl<'a> Budget<'a> {
     /// The reason to end a search that has taken this many steps and holds this many bytes.
     pub(super) fn exceeded(&self, steps: u64, bytes: usize) -> Option<String> {
         if self.spent + steps > self.steps_max {
-            return Some(format!("more than {} steps were needed", self.steps_max));
+            return Some(format!(
+                "more than {} steps were needed (for a history file, raise --budget-configurations)",
+                self.steps_max
+            ));
         }
         if bytes > self.bytes_max {
-            return Some(format!("more than {} bytes were needed", self.bytes_max));
+            return Some(format!(
+                "more than {} bytes were needed (for a history file, raise --budget-bytes)",
+                self.bytes_max
+            ));
         }
         let is_stopped = self.stop.is_some_and(|stop| stop.load(Ordering::Relaxed));
-        is_stopped.then(|| "the search reached its time limit, or was interrupted".to_owned())
+        is_stopped.then(|| "the search reached its time limit (--timeout of gauntlet check), or was interrupted".to_owned())
     }
 }

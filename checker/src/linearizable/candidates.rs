@@ -91,7 +91,9 @@ impl MaybeWrites {
                 if let Some([only]) = writers.map(Vec::as_slice)
                     && !facts.maybe_ignore_value.contains(&shown.kv.key)
                 {
-                    tied.insert(*only, *gap);
+                    // Of several revisions, the earlier ones may precede the history.
+                    let latest = tied.entry(*only).or_insert(*gap);
+                    *latest = (*gap).max(*latest);
                 }
             }
         }

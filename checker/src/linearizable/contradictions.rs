@@ -1,6 +1,6 @@
 //! Finds contradictions that two or three operations prove by themselves, whichever indeterminate writes took effect.
 
-use std::collections::BinaryHeap;
+use std::collections::{BTreeMap, BinaryHeap};
 
 use super::candidates::MaybeWrites;
 use super::dropped;
@@ -93,6 +93,9 @@ pub(super) fn contradictions<'a>(
     }
     contradictions.pins();
     contradictions.stray_revisions();
+    if contradictions.found.is_empty() {
+        contradictions.repeated_write();
+    }
     if contradictions.found.is_empty() {
         contradictions.phantom(domains);
     }
@@ -474,7 +477,7 @@ impl DirectChecks<'_, '_> {
                 }
             }
         }
-        unseen.sort_by_key(|(revision, op, _)| (*revision, *op));
+        unseen.sort_by_key(|(revision, op, shown)| (*revision, *op, &shown.kv.key));
         for (revision, op, shown) in unseen {
             self.add_outdated(shown, op, |t| t.unseen_write(shown, op, revision));
             self.blame_key_values(shown.op);
@@ -544,6 +547,47 @@ impl DirectChecks<'_, '_> {
             if let Some(revision) = operation.stray_revision() {
                 self.add(Kind::StrangePart, &[op], |t| t.stray_revision(op, revision));
                 self.blame_key_values(op);
+            }
+        }
+    }
+
+    /// Finds an indeterminate write that was applied twice: values appear at more revisions than requests put them.
+    fn repeated_write(&mut self) {
+        let Explainer {
+            operations,
+            revisions,
+            facts,
+        } = self.explainer;
+        let tolerance = self.tolerance;
+        let gaps = revisions.gaps().filter(|gap| !tolerance.is_initial(*gap));
+        let mut by_writers: BTreeMap<Vec<Op>, Vec<ObservedKv>> = BTreeMap::new();
+        for shown in gaps.filter_map(|gap| facts.gap_values.get(&gap)).flatten() {
+            let kv = shown.kv;
+            let Some(mut writers) = facts.maybe_puts.get(&(&kv.key, &kv.value)).cloned() else {
+                continue;
+            };
+            if facts.maybe_ignore_value.contains(&kv.key)
+                || dropped::may_put(&operations.start.dropped, kv)
+            {
+                continue;
+            }
+            // A transaction may have the same put in both branches.
+            writers.dedup();
+            let reads = by_writers.entry(writers.clone()).or_default();
+            if reads
+                .last()
+                .is_none_or(|last| last.kv.mod_revision < kv.mod_revision)
+            {
+                reads.push(*shown);
+            }
+            if reads.len() > writers.len() {
+                self.add(Kind::Phantom, &[shown.op], |t| {
+                    t.repeated_write(&writers, reads)
+                });
+                self.blame_key_values(shown.op);
+                // No request is left for this revision, so a search would blame correct responses after it.
+                self.out.end_at(operations, kv.mod_revision);
+                return;
             }
         }
     }

@@ -39,6 +39,7 @@ mod carry;
 mod content;
 mod contradictions;
 mod dense;
+mod disagreements;
 mod dropped;
 mod explain;
 mod facts;

@@ -3,7 +3,8 @@
 //! 1. Replay the history once in revision order. If that works, it holds.
 //! 2. Reject damaged records and malformed responses.
 //! 3. Look for contradictions that need no search.
-//! 4. Search for the write behind each revision gap.
+//! 4. Search for the write behind each revision gap. If two responses [disagree](disagreements), the verdict is
+//!    already known, and a short search only tries to tell which of them is wrong.
 //! 5. Verify the order that the search found.
 
 use super::blame::{Exclusions, add};
@@ -21,11 +22,14 @@ use super::leases::Leases;
 use super::operation::{Operation, Operations, Role};
 use super::places::OrderedOp;
 use super::revisions::Revisions;
-use super::search::{self, Placement, SearchInput, SearchOutcome};
+use super::search::{self, Placement, Reason, SearchInput, SearchOutcome};
 use super::tolerance::{Declared, SKIPPED_MAX, Tolerance};
-use super::{Options, OrderStep, Progress, contradictions, start, verify};
+use super::{Options, OrderStep, Progress, contradictions, disagreements, start, verify};
 use crate::history::{ObservationRecord, Record, StartState};
 use crate::verdict::Finding;
+
+/// The search steps per operation for finding out which of two disagreeing responses is wrong: a few replays.
+const BLAME_STEPS: u64 = 16;
 
 pub(super) enum RoundResult {
     Holds(Vec<OrderStep>),
@@ -199,13 +203,40 @@ impl<'a> Round<'a, '_> {
     }
 
     fn search(&mut self, calls: &Calls<'a>, input: SearchInput<'a, '_>) -> RoundResult {
-        let mut result = search::fill_gaps(input, self.budget);
+        // Without gaps, the search is one replay.
+        let pairs = if self.progress.gaps == 0 {
+            Vec::new()
+        } else {
+            disagreements::find(input)
+        };
+        let budget = if pairs.is_empty() {
+            self.budget
+        } else {
+            self.budget
+                .at_most(BLAME_STEPS * input.operations.all.len() as u64)
+        };
+        let mut result = search::fill_gaps(input, budget);
         self.progress.steps = result.steps;
         if result.is_contradicted() {
             let open = OpenGaps::of(input.operations, input.revisions, input.facts);
             self.progress.dropped_write_at = open.excuse(&mut result.noted, &mut result.found);
         } else {
             self.progress.is_cut_short = result.is_cut_short;
+        }
+        // After a choice, the search fails wherever its best attempt did, which may be at a correct response.
+        let is_exact = match &result.found {
+            SearchOutcome::Complete(_) => true,
+            SearchOutcome::Contradiction(last) => {
+                result.choices == 0
+                    && !matches!(
+                        last.why,
+                        Reason::Unfilled { .. } | Reason::OneTooMany { .. }
+                    )
+            }
+            SearchOutcome::Inconclusive { .. } => !result.noted.is_empty(),
+        };
+        if !is_exact && !pairs.is_empty() {
+            return RoundResult::Violated(self.exclusions.blame_disagreements(&pairs, input));
         }
         match result.found {
             SearchOutcome::Complete(placement) if result.noted.is_empty() => {

@@ -3,6 +3,7 @@
 
 mod against_oracle;
 mod by_hand;
+mod contradictions;
 mod oracle;
 mod simulated;
 mod unknown_writes;

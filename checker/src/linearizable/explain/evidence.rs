@@ -1,15 +1,16 @@
 //! Explains violations that two or three operations prove by themselves.
 
+use super::super::disagreements::{Claim, Disagreement};
 use super::super::facts::ObservedKv;
 use super::super::leases::time_to_live;
 use super::super::operation::{Operation, Role};
 use super::super::start::StartConflict;
 use super::{Explainer, push_once};
-use crate::history::Request;
 use crate::history::words::timestamp;
+use crate::history::{EventKind, Request};
 use crate::linearizable::operation::Op;
 use crate::model::describe;
-use crate::verdict::Finding;
+use crate::verdict::{Finding, FindingKind};
 
 impl Explainer<'_, '_> {
     pub(in super::super) fn made_first_revision(&self, op: Op) -> Finding {
@@ -313,6 +314,91 @@ impl Explainer<'_, '_> {
         let mut finding = self.finding(title, lines, &[witness, shown.op]);
         finding.keys = vec![key.to_string()];
         with_key_value(shown, finding)
+    }
+
+    /// Explains that `reads` show the values of `writers` at one more revision than there are writers.
+    pub(in super::super) fn repeated_write(&self, writers: &[Op], reads: &[ObservedKv]) -> Finding {
+        let last = reads[writers.len()];
+        let title = match writers.len() {
+            1 => format!(
+                "a write was applied twice: the request that put {:?} to {} made revisions {} and {}",
+                last.kv.value, last.kv.key, reads[0].kv.mod_revision, last.kv.mod_revision
+            ),
+            requests => format!(
+                "a write was applied twice: {requests} requests that put {:?} to {} made {} revisions",
+                last.kv.value,
+                last.kv.key,
+                reads.len()
+            ),
+        };
+        let puts = writers
+            .iter()
+            .map(|op| format!("{} put {:?}.", self.full(*op), last.kv.value));
+        let mut lines: Vec<_> = puts.collect();
+        let mut ops = writers.to_vec();
+        for read in reads {
+            lines.push(format!(
+                "{} returned {}.",
+                self.full(read.op),
+                describe(Some(read.kv))
+            ));
+            ops.push(read.op);
+        }
+        lines.push("No other request can have made these revisions, and a request takes effect at most once.".to_owned());
+        with_key_value(last, self.finding(title, lines, &ops))
+    }
+
+    pub(in super::super) fn disagreement(&self, pair: &Disagreement) -> Finding {
+        let Disagreement {
+            witness,
+            op,
+            claim,
+            is_outvoted,
+        } = *pair;
+        let key = &witness.kv.key;
+        let (kv, field, rule) = match claim {
+            Claim::SameRevision(kv, field) => (
+                Some(kv),
+                field,
+                "All responses with the same key and mod revision show the same put.".to_owned(),
+            ),
+            Claim::LaterRevision(kv, field) => (
+                Some(kv),
+                field,
+                "Until a key is deleted, each put makes a revision, adds 1 to the version and keeps the create revision.".to_owned(),
+            ),
+            Claim::AbsentAt(at) => (None, "", format!("The key cannot both exist and be absent at revision {at}.")),
+        };
+        let (kind, subject, returned) = match kv {
+            Some(_) => (FindingKind::Content, field.replace('_', " "), describe(kv)),
+            None => (
+                FindingKind::Presence,
+                "existence".to_owned(),
+                "no key-value".to_owned(),
+            ),
+        };
+        let title = format!("two responses disagree on the {subject} of {key}");
+        let lines = vec![
+            format!(
+                "{} read the state at revision {}, and returned {}.",
+                self.full(witness.op),
+                witness.current_at,
+                describe(Some(witness.kv))
+            ),
+            format!("{} returned {returned}.", self.full(op)),
+            rule,
+        ];
+        let mut finding = self.finding(title, lines, &[witness.op, op]);
+        let mut kind = self.kind(kind, op, Some(key), kv, field);
+        if matches!(kind.request.as_str(), "put" | "delete") {
+            kind = self.kind(FindingKind::Previous, op, Some(key), kv, field);
+        }
+        finding.kind = Some(kind);
+        finding.facts.missing = kv.is_none().then_some(EventKind::Put);
+        if is_outvoted {
+            finding.members = vec![self.op(op).member.to_owned()];
+        }
+        with_key_value(witness, finding)
     }
 
     pub(in super::super) fn pinned_to_future(&self, op: Op, revision: i64) -> Finding {
