@@ -6,7 +6,7 @@ use super::builder::{Builder, Completion};
 use super::edn::Form;
 use super::events::{Event, Kind, events};
 use super::transactions::list_append;
-use super::workload::{access, keyed, tuple, untupled};
+use super::workload::{KNOWN, access, keyed, tuple, untupled};
 use super::{Atom, Format, History, ImportError, Objects, Position, Values, Workload};
 use crate::models::{Access, CasRegisterOp, MutexOp, QueueOp, SetOp, VersionedOp};
 
@@ -96,8 +96,8 @@ fn objects<Op: FromJepsen>(
             let Some((key, request)) = Op::request(&event.f, &event.value, &mut values, place)?
             else {
                 return Err(place.error(format!(
-                    "unknown operation :{} for a {what}: the file starts with operations on \
-                     a {what}, and must contain only one workload",
+                    "unsupported workload: unknown operation :{} for a {what}, with which the \
+                     file starts; {KNOWN}",
                     event.f
                 )));
             };

@@ -121,8 +121,8 @@ fn micro_op(op: &Form, is_completion: bool, place: Position) -> Result<MicroOp, 
             })
         }
         ("w" | "r" | "write" | "read", _) => Err(place.error(
-            "this is a register transaction ([:w k v]); only list transactions ([:append k v]) \
-             can be checked",
+            "unsupported workload: this is a register transaction ([:w k v]) of Elle's rw-register \
+             (wr), which no --model checks: use Elle, or record list transactions ([:append k v])",
         )),
         _ => Err(wrong()),
     }

@@ -26,7 +26,7 @@ pub enum Workload {
     MultiRegister,
 }
 
-const KNOWN: &str = "supported are :read, :write and :cas of a register, :add and :read of a set, \
+pub(super) const KNOWN: &str = "supported are :read, :write and :cas of a register, :add and :read of a set, \
                      :enqueue, :dequeue and :drain of a queue, :acquire and :release of a mutex, \
                      and :txn of appends to lists, or of :read and :write";
 
@@ -60,9 +60,9 @@ pub fn workload(input: impl BufRead, format: Format) -> Result<Workload, ImportE
                 } else {
                     ""
                 };
-                return Err(event
-                    .place
-                    .error(format!("unknown operation :{other}{of}; {KNOWN}")));
+                return Err(event.place.error(format!(
+                    "unsupported workload: unknown operation :{other}{of}; {KNOWN}"
+                )));
             }
         };
         Ok(found.is_none())

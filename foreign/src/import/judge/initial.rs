@@ -1,9 +1,10 @@
 //! Handles registers that have a value before the first operation.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
+use super::{Options, judge};
 use crate::Error;
-use crate::import::{Atom, Objects, Values};
+use crate::import::{Atom, History, Objects, Values};
 use crate::models::{Access, CasRegisterOp, Value};
 use checker::verdict::{CheckReport, Verdict};
 
@@ -56,47 +57,99 @@ pub(super) fn of_transactions(
     Ok(None)
 }
 
-/// Suggests `--initial` if the violation involves a value that was never written, read before any write completed.
-pub(super) fn hint(all: &Objects<CasRegisterOp>, report: &mut CheckReport) {
-    let Some(finding) = report.findings.first_mut() else {
+/// Suggests `--initial` for a violated history that holds from another value, or that starts with an unwritten one.
+pub(super) fn hint(history: &History, options: &Options<'_>, report: &mut CheckReport) {
+    let (History::Registers(all), Verdict::Violated, Some(finding)) =
+        (history, report.verdict, report.findings.first_mut())
+    else {
         return;
     };
-    if report.verdict != Verdict::Violated {
+    let Some(FirstValue {
+        value,
+        is_unwritten,
+    }) = first_value(all)
+    else {
         return;
-    }
-    let found = finding.operations.iter().find_map(|&index| {
-        let index = usize::try_from(index).ok()?;
-        let seen = match all.operations[index].op {
-            CasRegisterOp::Read(Some(seen)) => seen,
-            CasRegisterOp::Cas {
-                from: Some(from),
-                done: Some(true),
-                ..
-            } => from,
-            _ => return None,
-        };
-        is_from_before(all, index, seen).then_some(seen)
-    });
-    if let Some(seen) = found {
-        let seen = all.values.atom(seen);
-        finding.explanation.push(format!(
-            "No operation wrote {seen}. If it was the register's initial value, pass --initial '{seen}'"
-        ));
-    }
+    };
+    let value = all.values.atom(value).to_string();
+    let from_value = Options {
+        initial: Some(&value),
+        ..*options
+    };
+    let holds = may_start_with_value(all)
+        && judge(history, &from_value).is_ok_and(|judged| judged.verdict() == Verdict::Holds);
+    let evidence = match (is_unwritten, holds) {
+        (true, true) => format!(
+            "No operation wrote {value} before it was read, and the history holds from that value"
+        ),
+        (true, false) => format!("No operation wrote {value} before it was read"),
+        (false, true) => format!("The history holds from the value {value}"),
+        (false, false) => return,
+    };
+    finding.explanation.push(format!(
+        "{evidence}. If it was the register's initial value, pass --initial '{value}'"
+    ));
 }
 
-/// Whether an operation read a value that no operation wrote, before any write had completed: probably the register's
-/// initial value.
-fn is_from_before(all: &Objects<CasRegisterOp>, index: usize, seen: i64) -> bool {
-    let began = all.operations[index].call;
-    let mut others = all.operations.iter().zip(&all.objects);
-    !others.any(|(other, object)| {
-        let written = match other.op {
-            CasRegisterOp::Write(value) => value,
-            CasRegisterOp::Cas { to, done, .. } if done != Some(false) => to,
-            _ => return false,
+/// A value seen by an operation that was invoked before any write of its register had completed.
+struct FirstValue {
+    value: i64,
+    /// Whether the operation returned before any write of the value was invoked.
+    is_unwritten: bool,
+}
+
+/// The earliest such value that is unwritten, or else the earliest.
+fn first_value(all: &Objects<CasRegisterOp>) -> Option<FirstValue> {
+    let operations = || all.operations.iter().zip(&all.objects);
+    let mut first_call = HashMap::new();
+    let mut first_return = HashMap::new();
+    for (operation, object) in operations() {
+        let Some(value) = written(&operation.op) else {
+            continue;
         };
-        *object == all.objects[index]
-            && (written == Some(seen) || other.ret.is_some_and(|ret| ret < began))
-    })
+        first_call.entry((object, value)).or_insert(operation.call);
+        if let Some(ret) = operation.ret {
+            let first = first_return.entry(object).or_insert(ret);
+            *first = ret.min(*first);
+        }
+    }
+    let candidates = operations().filter_map(|(operation, object)| {
+        let value = match operation.op {
+            CasRegisterOp::Read(value) => value?,
+            CasRegisterOp::Cas {
+                from,
+                done: Some(true),
+                ..
+            } => from?,
+            _ => return None,
+        };
+        let ret = operation.ret?;
+        let is_early = first_return
+            .get(object)
+            .is_none_or(|first| operation.call <= *first);
+        let is_unwritten = first_call
+            .get(&(object, Some(value)))
+            .is_none_or(|call| ret < *call);
+        is_early.then_some(FirstValue {
+            value,
+            is_unwritten,
+        })
+    });
+    candidates.min_by_key(|candidate| !candidate.is_unwritten)
+}
+
+/// False if only an empty start explains a read of `nil`, which saves a second check.
+fn may_start_with_value(all: &Objects<CasRegisterOp>) -> bool {
+    let ops = || all.operations.iter().map(|operation| &operation.op);
+    !ops().any(|op| matches!(op, CasRegisterOp::Read(None)))
+        || ops().any(|op| written(op) == Some(None))
+}
+
+/// The value that an operation may have written.
+fn written(op: &CasRegisterOp) -> Option<Value> {
+    match *op {
+        CasRegisterOp::Write(value) => Some(value),
+        CasRegisterOp::Cas { to, done, .. } if done != Some(false) => Some(to),
+        _ => None,
+    }
 }

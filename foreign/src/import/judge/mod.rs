@@ -147,7 +147,7 @@ pub fn judge(history: &History, options: &Options<'_>) -> Result<Judged, Error> 
             let Some(first) = options.initial else {
                 let mut judged = objects::judge(&registers(None), model, all, options);
                 objects::cross_check(all, &mut judged);
-                initial::hint(all, &mut judged.report);
+                initial::hint(history, options, &mut judged.report);
                 return Ok(with_cut(history, judged));
             };
             let mut all = all.clone();
