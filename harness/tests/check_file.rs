@@ -1,5 +1,6 @@
 //! `gauntlet check FILE` and `gauntlet history convert`, through the real command.
 
+mod jepsen;
 pub(crate) mod report;
 mod robustness;
 

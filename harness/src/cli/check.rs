@@ -26,7 +26,7 @@ pub(super) const CHECK_EXAMPLES: &str = "\
 Examples:
   gauntlet check runs/latest
   gauntlet check runs/latest --write     rewrite the verdict, counterexample and report
-  gauntlet check store/latest            a run directory of Jepsen
+  gauntlet check store/latest            a Jepsen run; store for all
   gauntlet check run.tar.xz              an archive of a run: .zip, .tar, .tar.gz, .tar.xz, .tar.zst
   gauntlet check jepsen.log --timeout 1m --json
   gauntlet check results.zip             a job of etcd's robustness tests, or any directory in it
@@ -64,7 +64,7 @@ pub(super) struct Input {
     pub(super) archive: Option<Archive>,
     /// False for another tool's history.
     pub(super) is_run: bool,
-    /// Set for the results of etcd's robustness tests.
+    /// Set for the results of etcd's robustness tests, and for a directory of Jepsen runs.
     pub(super) results: Option<Results>,
 }
 
@@ -110,10 +110,17 @@ impl Input {
                     let is_run = archive
                         .as_ref()
                         .is_some_and(|archive| archive.files.contains_key("plan.toml"));
+                    // It may still have reports without clients.
+                    let results = match &archive {
+                        Some(archive) if archive.files.is_empty() => {
+                            Results::in_archive(file, inside)?
+                        }
+                        _ => None,
+                    };
                     return Ok(Some(Self {
                         archive,
                         is_run,
-                        results: None,
+                        results,
                     }));
                 }
             }

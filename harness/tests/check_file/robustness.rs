@@ -22,7 +22,7 @@ const JOB: [(&str, &str); 4] = [
 ];
 
 /// A directory with these files, and with `results.zip`, which has them too.
-fn job(entries: &[(&str, &str)]) -> tempfile::TempDir {
+pub(super) fn job(entries: &[(&str, &str)]) -> tempfile::TempDir {
     let dir = files(entries);
     let mut zip = ZipWriter::new(File::create(dir.path().join("results.zip")).unwrap());
     for (name, text) in entries {
@@ -161,5 +161,30 @@ fn the_list_of_reports_links_to_the_page_of_each_failure() {
         );
         assert_eq!(report::exit_of(&server.get("/1/report.html")), 1);
         assert_eq!(report::exit_of(&server.get("/2/report.html")), 0);
+    }
+}
+
+#[test]
+fn a_job_without_clients_says_what_it_has() {
+    let panicked = job(&[
+        ("data/TestA/1/server-m0/member/snap/db", ""),
+        ("data/TestA/1/traffic.json", "{}"),
+    ]);
+    let green = files(&[]);
+    std::fs::create_dir_all(green.path().join("data/TestA")).unwrap();
+    let mut zip = ZipWriter::new(File::create(green.path().join("results.zip")).unwrap());
+    zip.add_directory("data/TestA", SimpleFileOptions::default())
+        .unwrap();
+    zip.finish().unwrap();
+    for (dir, part) in [
+        (&panicked, "report without clients"),
+        (&panicked, "gauntlet inspect data/TestA/1/server-*"),
+        (&green, "only empty directories"),
+    ] {
+        for path in ["data", "results.zip"] {
+            let output = gauntlet(&["check", path], dir.path());
+            assert_eq!(code(&output), 64, "{path}");
+            assert!(stderr(&output).contains(part), "{}", stderr(&output));
+        }
     }
 }

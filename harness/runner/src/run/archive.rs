@@ -1,7 +1,7 @@
 //! Reads chosen files from an archive: those of one run into memory, or those of many into a temporary directory.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, BufReader, ErrorKind, Read, Write};
 use std::os::unix::fs::PermissionsExt as _;
@@ -23,6 +23,9 @@ use crate::system::usage::usage;
 
 /// The disk space that a file or directory takes besides its content. Counting it limits their number.
 const BLOCK_BYTES: u64 = 4096;
+
+/// More copies of one run than an archive gets by following links.
+const COPIES_MAX: usize = 8;
 
 const SEVERAL_RUNS: &str =
     "it contains more than one run: unpack it and pass the directory of one run";
@@ -104,22 +107,36 @@ impl Taken {
 impl Archive {
     /// Reads the files with these names, with or without a `.gz` suffix, from a zip or tar archive. A tar archive may
     /// be compressed with gzip, xz or zstd. Returns `None` if the file is not an archive. Fails with [`TruncatedArchive`]
-    /// if its end is missing. A long run's sealed segments are ignored, unless the archive has nothing else.
+    /// if its end is missing. A long run's sealed segments and the histories of a Jepsen run's independent keys are
+    /// ignored, unless the archive has nothing else.
     pub fn read(path: &Path, names: &[&str]) -> anyhow::Result<Option<Self>> {
         let mut found = Self {
             taken: Taken::none_of(path)?,
             ..Self::default()
         };
         let mut has_segments = false;
+        let mut runs_with_keys = BTreeSet::new();
         let is_archive = visit_entries(path, &mut |entry| {
             if entry.name.parent().and_then(segments::run_of).is_some() {
                 has_segments = true;
                 return Ok(());
             }
+            if let Some(run) = run_of_key_file(&entry.name)
+                && is_named(&entry, names)
+                && runs_with_keys.len() < COPIES_MAX
+            {
+                runs_with_keys.insert(run.to_string_lossy().into_owned());
+                return Ok(());
+            }
             found.take(entry, names)
         })?;
-        if has_segments && found.files.is_empty() && found.copies.is_empty() {
+        let has_parts = has_segments || !runs_with_keys.is_empty();
+        if has_parts && found.files.is_empty() && found.copies.is_empty() {
             visit_entries(path, &mut |entry| found.take(entry, names))?;
+        } else {
+            let is_read =
+                |run: &String| found.dir.as_ref() == Some(run) || found.copies.contains_key(run);
+            anyhow::ensure!(runs_with_keys.iter().all(is_read), SEVERAL_RUNS);
         }
         for copy in std::mem::take(&mut found.copies).into_values() {
             anyhow::ensure!(found.files.is_empty() || found.files == copy, SEVERAL_RUNS);
@@ -141,8 +158,11 @@ impl Archive {
         if !is_wanted || entry.kind == EntryKind::Directory {
             return Ok(());
         }
-        // `zip -r` follows these links, and so stores a run up to three times.
-        let is_copy = matches!(dir.rsplit('/').next(), Some("latest" | "latest-violated"));
+        // `zip -r` follows these links, and so stores a run several times.
+        let is_copy = matches!(
+            dir.rsplit('/').next(),
+            Some("latest" | "latest-violated" | "current")
+        );
         if !is_copy && self.dir.get_or_insert_with(|| dir.to_owned()) != dir {
             return reject(SEVERAL_RUNS);
         }
@@ -211,6 +231,16 @@ fn extract_file(entry: Entry<'_>, root: &Path, room: &mut u64) -> io::Result<()>
     *room = room.checked_sub(bytes).ok_or_else(|| too_large(&name))?;
     fs::create_dir_all(path.parent().unwrap_or(root))?;
     copy_content(entry.content, entry.size, &name, &mut File::create(path)?)
+}
+
+/// The Jepsen run that has a path `RUN/independent/KEY/FILE`.
+fn run_of_key_file(file: &Path) -> Option<&Path> {
+    let keys = file.parent()?.parent()?;
+    if keys.ends_with("independent") {
+        keys.parent()
+    } else {
+        None
+    }
 }
 
 fn is_named(entry: &Entry<'_>, names: &[&str]) -> bool {

@@ -3,6 +3,8 @@
 //! A job writes each report to `TEST/TIME`, with a directory `client-N` for each client and `server-NAME` for each
 //! member. Prow publishes them as `results.zip`. Only the clients' files are extracted from an archive. A path may
 //! continue inside an archive, as in `results.zip/data/results/TEST`.
+//!
+//! Jepsen's `store` also has a directory `TEST/TIME` for each run. If a directory has no reports, those runs take their place.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -12,12 +14,18 @@ use std::path::{Component, Path, PathBuf};
 use checker::history::archive::{Entry, EntryKind};
 use checker::history::limits::DIRS_MAX;
 use failpoints::process::Temporary;
-use foreign::import::OF_JEPSEN;
 use foreign::import::etcd_report::is_report;
+use foreign::import::{OF_JEPSEN, of_jepsen};
 use reports::quoted;
 use runner::run::archive::extract_chosen;
 use runner::system::usage::usage;
 use tempfile::TempDir;
+
+/// Files that mark a Jepsen run even if it has no history.
+const JEPSEN_RESULTS: [&str; 3] = ["test.jepsen", "test.fressian", "results.edn"];
+
+const ONLY_DIRECTORIES: &str = "has only empty directories, so there is nothing to check. etcd's robustness tests \
+                                delete the reports of tests that pass: pass the results of a failed job, or a run directory";
 
 pub(in crate::cli) struct Results {
     /// The archive or directory, as the user passed it.
@@ -29,10 +37,17 @@ pub(in crate::cli) struct Results {
     pub(super) others: BTreeSet<PathBuf>,
     /// The reports that have members' files.
     with_members: BTreeSet<PathBuf>,
+    jepsen_runs: BTreeSet<PathBuf>,
+    /// Whether `reports` has Jepsen's runs.
+    pub(super) is_jepsen: bool,
+    /// The links to directories, below which nothing is searched.
+    links: BTreeSet<PathBuf>,
+    has_files: bool,
+    has_dirs: bool,
 }
 
 impl Results {
-    /// `None` if neither the directory nor one below it is a report.
+    /// `None` if neither the directory nor one below it is a report or a Jepsen run.
     pub(in crate::cli) fn in_dir(dir: &Path) -> anyhow::Result<Option<Self>> {
         Self::new(dir).search()
     }
@@ -49,6 +64,8 @@ impl Results {
             if !name.starts_with(inside) || name.starts_with("__MACOSX") {
                 return Ok(false);
             }
+            results.has_dirs |= entry.kind == EntryKind::Directory;
+            results.has_files |= entry.kind != EntryKind::Directory;
             match report_of_member_file(&name) {
                 Some(report) if report.starts_with(inside) => {
                     _ = results.with_members.insert(report)
@@ -71,6 +88,11 @@ impl Results {
             reports: BTreeSet::new(),
             others: BTreeSet::new(),
             with_members: BTreeSet::new(),
+            jepsen_runs: BTreeSet::new(),
+            is_jepsen: false,
+            links: BTreeSet::new(),
+            has_files: false,
+            has_dirs: false,
         }
     }
 
@@ -88,15 +110,45 @@ impl Results {
                 self.source.display()
             )));
         }
-        if self.reports.is_empty() {
-            return Ok(None);
-        }
         // A test that failed before its clients started has only members' files, and must not go unnoticed.
         self.reports.extend(self.with_members.iter().cloned());
+        if self.reports.is_empty() && !self.jepsen_runs.is_empty() {
+            self.list_jepsen_runs()?;
+        }
+        if self.reports.is_empty() {
+            if self.has_files || !self.has_dirs || !self.links.is_empty() {
+                return Ok(None);
+            }
+            // The callers name an archive.
+            anyhow::ensure!(self.extracted.is_none(), "it {ONLY_DIRECTORIES}");
+            return Err(usage(format!(
+                "{} {ONLY_DIRECTORIES}",
+                self.source.display()
+            )));
+        }
         self.others
             .retain(|other| !other.ancestors().any(|dir| self.reports.contains(dir)));
         self.reports.extend(self.others.iter().cloned());
         Ok(Some(self))
+    }
+
+    /// Lists each run once, although the links `latest` and `current` also lead to it.
+    fn list_jepsen_runs(&mut self) -> io::Result<()> {
+        self.is_jepsen = true;
+        let mut targets = vec![self.source.canonicalize()?];
+        for link in &self.links {
+            let target = self.dir(link).canonicalize()?;
+            if targets.iter().any(|listed| target.starts_with(listed)) {
+                self.jepsen_runs.remove(link);
+                self.others.retain(|other| !other.starts_with(link));
+            } else if self.jepsen_runs.contains(link) {
+                targets.push(target);
+            } else {
+                self.others.insert(link.clone());
+            }
+        }
+        self.reports = std::mem::take(&mut self.jepsen_runs);
+        Ok(())
     }
 
     /// Records a directory if it is a report. Otherwise returns its subdirectories, unless it is a link or a run.
@@ -108,8 +160,11 @@ impl Results {
         for entry in entries {
             let entry = entry?;
             if entry.path().is_dir() {
+                self.has_dirs = true;
                 subdirs.push(relative.join(entry.file_name()));
             } else {
+                // An archive's temporary directory has a lock file of its own.
+                self.has_files |= self.extracted.is_none();
                 self.others
                     .extend(other_input(&relative.join(entry.file_name())));
             }
@@ -121,6 +176,14 @@ impl Results {
         let has_members = subdirs.iter().any(is_member);
         let has_clients = is_report(&dir);
         let is_link = dir.is_symlink() && !relative.as_os_str().is_empty();
+        if is_link {
+            self.links.insert(relative.clone());
+        }
+        if of_jepsen(&dir).is_some() || JEPSEN_RESULTS.iter().any(|name| dir.join(name).is_file()) {
+            self.jepsen_runs.insert(relative.clone());
+            // Each key's history is a part of the run's.
+            subdirs.retain(|subdir| !subdir.ends_with("independent"));
+        }
         if has_members {
             self.with_members.insert(relative.clone());
         }
@@ -131,6 +194,15 @@ impl Results {
             subdirs.clear();
         }
         Ok(subdirs)
+    }
+
+    /// What messages call each of `reports`.
+    pub(super) fn noun(&self) -> &'static str {
+        if self.is_jepsen {
+            "Jepsen run"
+        } else {
+            "report"
+        }
     }
 
     /// A report's directory on this machine.

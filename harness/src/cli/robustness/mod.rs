@@ -1,4 +1,5 @@
 //! `check`, `report` and `serve` on the results of etcd's robustness tests: one verdict per report, failures first.
+//! The runs in Jepsen's `store` are treated like reports.
 
 mod find;
 
@@ -9,7 +10,7 @@ use std::time::Instant;
 
 use checker::history::words::{count, printable};
 use checker::verdict::{Exit, Verdict};
-use foreign::import::{Format, History, etcd_report};
+use foreign::import::{Format, History, etcd_report, of_jepsen};
 use reports::imported::{self, index};
 use reports::{Guarantees, capital, grouped};
 use runner::system::console::{out, outln};
@@ -89,22 +90,29 @@ fn check_all(
     for (number, report) in (1..).zip(&results.reports) {
         let dir = results.dir(report);
         let mut page = Vec::new();
-        let history = if results.others.contains(report) {
-            Err("it is not a robustness report, and was not checked: pass it by itself".to_owned())
-        } else if dir.exists() {
-            etcd_report::read_dir(&dir).map_err(|error| error.to_string())
+        let start = Instant::now();
+        let judged = if results.others.contains(report) {
+            Err(format!(
+                "it is not a {}, and was not checked: pass it by itself",
+                results.noun()
+            ))
+        } else if results.is_jepsen {
+            check_jepsen_run(&dir, args, stop)
         } else {
-            Err("it has no client-N/operations.json".to_owned())
+            match read_report(&dir) {
+                Ok(history) => Ok((
+                    Read::judge(Format::EtcdRobustness, &history, None, args, stop)?,
+                    history,
+                )),
+                Err(why) => Err(why),
+            }
         };
-        let read = match history {
-            Ok(history) => {
-                let history = History::Etcd(history);
-                let start = Instant::now();
-                let read = Read::judge(Format::EtcdRobustness, &history, None, args, stop)?;
-                // Each report has its own time limit.
-                if start.elapsed() >= args.timeout() {
-                    stop.store(false, Ordering::Relaxed);
-                }
+        // Each report has its own time limit.
+        if start.elapsed() >= args.timeout() {
+            stop.store(false, Ordering::Relaxed);
+        }
+        let read = match judged {
+            Ok((read, history)) => {
                 page = write_page(number, report, &read, history)?;
                 Ok(read)
             }
@@ -114,7 +122,10 @@ fn check_all(
                     &results.name(report).to_string_lossy(),
                 );
                 if results.reports.len() == 1 {
-                    return Err(usage(why));
+                    return Err(usage(printable(&match results.inspect_command(report) {
+                        Some(command) => format!("{why}. To compare the members' files: {command}"),
+                        None => why,
+                    })));
                 }
                 Err(why)
             }
@@ -129,8 +140,37 @@ fn check_all(
     Ok(all)
 }
 
+fn read_report(dir: &Path) -> Result<History, String> {
+    if !etcd_report::is_report(dir) {
+        return Err(format!(
+            "{} is a robustness report without clients: it has no client-N/operations.json, as when a test panics",
+            dir.display()
+        ));
+    }
+    etcd_report::read_dir(dir)
+        .map(History::Etcd)
+        .map_err(|error| error.to_string())
+}
+
+/// Workloads differ between runs, so a flag that does not fit one run is an error of that run only.
+fn check_jepsen_run(
+    dir: &Path,
+    args: &Args,
+    stop: &Arc<AtomicBool>,
+) -> Result<(Read, History), String> {
+    if of_jepsen(dir).is_none() {
+        return Err(format!(
+            "{} is a Jepsen run without a history: it needs a history.edn, history.txt or jepsen.log",
+            dir.display()
+        ));
+    }
+    file::read_and_judge(dir, None, args, stop)
+        .map_err(|error| error.to_string())?
+        .ok_or_else(|| format!("the history in {} is truncated", dir.display()))
+}
+
 /// For example, `violated in 1 of 12 reports`. `all` has the worst verdict first.
-fn summarize(all: &[Checked]) -> String {
+fn summarize(results: &Results, all: &[Checked]) -> String {
     let worst = all[0].verdict();
     if all.len() == 1 {
         return worst.name().to_owned();
@@ -142,7 +182,7 @@ fn summarize(all: &[Checked]) -> String {
     format!(
         "{} in {alike} of {}",
         worst.name(),
-        count(all.len(), "report")
+        count(all.len(), results.noun())
     )
 }
 
@@ -158,7 +198,7 @@ pub(super) fn check(results: &Results, args: &Args, json: bool) -> anyhow::Resul
         }
     }
     if !json {
-        outln!("verdict: {}", summarize(&all));
+        outln!("verdict: {}", summarize(results, &all));
     }
     let exit = all.iter().map(Checked::exit).fold(Exit::Holds, Exit::merge);
     let reads = all.iter().filter_map(|checked| checked.read.as_ref().ok());
@@ -239,7 +279,7 @@ fn render_index(results: &Results, all: &[Checked]) -> String {
         inspect_command: results.inspect_command(&checked.report),
     };
     let entries: Vec<_> = all.iter().map(to_entry).collect();
-    let headline = format!("{}.", capital(&summarize(all)));
+    let headline = format!("{}.", capital(&summarize(results, all)));
     index::html(
         &results.source.to_string_lossy(),
         runner::BUILD,
