@@ -1,7 +1,8 @@
 //! `gauntlet report`.
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use checker::generic::{self, Model};
@@ -114,16 +115,27 @@ fn render_history(args: &Args, archive: Option<&Archive>) -> anyhow::Result<Opti
     else {
         return Ok(None);
     };
-    let command = args.file.command("check", &args.path);
-    if matches!(history, History::Etcd(_)) {
-        return Ok(Some(imported::html(to_page(
-            &args.path, command, &read, history,
-        ))));
-    }
-    let mut page = list_page(&args.path, command, &read, &history);
     let time_left = args.file.timeout().saturating_sub(started.elapsed());
+    let page = page_with_order(&args.path, &args.file, &read, history, time_left, &stop);
+    Ok(Some(imported::html(page)))
+}
+
+/// The content of a history's page. Unless the history is etcd's, its order is searched for up to `time_left`.
+pub(super) fn page_with_order(
+    path: &Path,
+    args: &file::Args,
+    read: &file::Read,
+    history: History,
+    time_left: Duration,
+    stop: &Arc<AtomicBool>,
+) -> imported::History {
+    let command = args.command("check", path);
+    if matches!(history, History::Etcd(_)) {
+        return to_page(path, command, read, history);
+    }
+    let mut page = list_page(path, command, read, &history);
     let _timer = SearchTimer::with_flag(time_left, stop.clone());
-    let options = args.file.options(&stop);
+    let options = args.options(stop);
     visit_objects(
         &history,
         options.initial,
@@ -132,7 +144,7 @@ fn render_history(args: &Args, archive: Option<&Archive>) -> anyhow::Result<Opti
             options,
         },
     );
-    Ok(Some(imported::html(page)))
+    page
 }
 
 /// Adds the order to the page of a pass or a violation.
@@ -183,12 +195,7 @@ impl ObjectVisitor for AddOrder<'_> {
 }
 
 /// The content of a history's page. `command` checks the history at `path`.
-pub(super) fn to_page(
-    path: &Path,
-    command: String,
-    read: &file::Read,
-    history: History,
-) -> imported::History {
+fn to_page(path: &Path, command: String, read: &file::Read, history: History) -> imported::History {
     let mut page = list_page(path, command, read, &history);
     if let History::Etcd(history) = history {
         add_records(&mut page, history);

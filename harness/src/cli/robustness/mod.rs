@@ -19,7 +19,7 @@ use runner::system::usage::usage;
 
 pub(super) use self::find::Results;
 use super::check_file::{self as file, Args, Read};
-use super::report::to_page;
+use super::report::page_with_order;
 use crate::cli::conclusion::{Conclusion, Coverage};
 
 /// One report's verdict.
@@ -252,10 +252,10 @@ fn print(results: &Results, checked: &Checked, args: &Args) {
 }
 
 fn render(results: &Results, report: &Path, args: &Args, read: &Read, history: History) -> String {
-    let command = args.command("check", &results.name(report));
+    let name = results.name(report);
     imported::html(imported::History {
         inspect_command: results.inspect_command(report),
-        ..to_page(&results.name(report), command, read, history)
+        ..page_with_order(&name, args, read, history, args.timeout(), &Arc::default())
     })
 }
 
