@@ -1,28 +1,70 @@
 //! The budget of a search: steps, bytes and a stop flag.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::hash::{Hash, Hasher};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::Options;
+use super::search::SLOTS_MAX;
 
+/// The limit that ended a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Exhausted {
+pub enum Exhausted {
     Configurations,
     Bytes,
     Stopped,
-    /// Another independently checked part of the history (such as another key) is not linearizable, so the result of
-    /// this search is not needed.
-    Moot,
+    Overlap,
 }
 
 impl Exhausted {
-    pub(super) fn why(self) -> &'static str {
+    pub(super) fn why(self) -> String {
         match self {
-            Self::Configurations => "the budget of configurations was exhausted",
-            Self::Bytes => "the budget of bytes was exhausted",
-            Self::Stopped => "the check was stopped",
-            Self::Moot => "another part is violated",
+            Self::Configurations => "the budget of configurations was exhausted".into(),
+            Self::Bytes => "the budget of bytes was exhausted".into(),
+            Self::Stopped => "the check was stopped".into(),
+            Self::Overlap => {
+                format!("more than {SLOTS_MAX} operations are pending at the same time")
+            }
         }
     }
+}
+
+/// The most that an allocator adds to a small allocation.
+pub(super) const ALLOCATION_BYTES: usize = 32;
+
+/// Counts the bytes that a value hashes.
+struct ByteCounter(usize);
+
+impl Hasher for ByteCounter {
+    fn write(&mut self, bytes: &[u8]) {
+        self.0 += bytes.len();
+    }
+
+    /// A collection hashes its length, and has an allocation.
+    fn write_usize(&mut self, _: usize) {
+        self.0 += 2 * ALLOCATION_BYTES;
+    }
+
+    /// A string ends with this byte.
+    fn write_u8(&mut self, byte: u8) {
+        self.0 += if byte == 0xff {
+            2 * ALLOCATION_BYTES
+        } else {
+            1
+        };
+    }
+
+    fn finish(&self) -> u64 {
+        self.0 as u64
+    }
+}
+
+/// Estimates a value's memory generously, since collections have up to twice the room that they use.
+pub(super) fn estimate_bytes<T: Hash>(value: &T) -> usize {
+    let mut counter = ByteCounter(0);
+    if std::mem::needs_drop::<T>() {
+        value.hash(&mut counter);
+    }
+    size_of::<T>() + 3 * counter.0
 }
 
 /// The maximum number of insertions into the search's tables between two checks of the memory budget.
@@ -52,98 +94,49 @@ pub(super) fn table_bytes<Entry>(len: usize, capacity: usize) -> usize {
     }
 }
 
-/// The limits on search states and memory, shared by the searches of all independent parts of one history.
-pub(super) struct Budget<'a> {
-    configurations: AtomicU64,
-    pub(super) bytes_per_part: usize,
+/// What one search may still use.
+pub(super) struct Allowance<'a> {
+    /// The number of search states that may still be created.
+    pub(super) left: u64,
+    pub(super) bytes_max: usize,
     pub(super) frontier_max: usize,
-    pub(super) moot: AtomicBool,
     stop: Option<&'a AtomicBool>,
 }
 
-/// The number of search states that a thread reserves from the shared budget at a time.
-const RESERVE_BATCH: u64 = 256;
-
-impl<'a> Budget<'a> {
-    pub(super) fn new(options: &Options<'a>, configurations: u64, parts_at_a_time: usize) -> Self {
+impl<'a> Allowance<'a> {
+    pub(super) fn new(options: &Options<'a>, configurations: u64) -> Self {
         Self {
-            configurations: AtomicU64::new(configurations),
-            bytes_per_part: options.bytes_max / parts_at_a_time.max(1),
+            left: configurations,
+            bytes_max: options.bytes_max,
             frontier_max: options.frontier_max,
-            moot: AtomicBool::new(false),
             stop: options.stop,
         }
     }
 
-    pub(super) fn left(&self) -> u64 {
-        self.configurations.load(Ordering::Relaxed)
+    /// Runs a search that may use one of this many equal shares of what is left.
+    pub(super) fn with_share<T>(&mut self, shares: u64, search: impl FnOnce(&mut Self) -> T) -> T {
+        let reserve = self.left - self.left.div_ceil(shares);
+        self.left -= reserve;
+        let result = search(self);
+        self.left += reserve;
+        result
     }
 
-    fn reserve(&self) -> Result<u64, Exhausted> {
+    /// Counts comparisons with earlier search states, which take most of the time if many results are unknown.
+    pub(super) fn charge_comparisons(&mut self, count: u64) {
+        const PER_STATE: u64 = 8;
+        self.left = self.left.saturating_sub(count / PER_STATE);
+    }
+
+    /// Counts one new search state. `bytes` is the search's current memory use, including imminent growth.
+    pub(super) fn charge(&mut self, bytes: usize) -> Result<(), Exhausted> {
         if self.stop.is_some_and(|stop| stop.load(Ordering::Relaxed)) {
             return Err(Exhausted::Stopped);
         }
-        if self.moot.load(Ordering::Relaxed) {
-            return Err(Exhausted::Moot);
-        }
-        let take = |left: u64| Some(left.saturating_sub(RESERVE_BATCH));
-        let before = self
-            .configurations
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, take)
-            .unwrap_or(0);
-        match before.min(RESERVE_BATCH) {
-            0 => Err(Exhausted::Configurations),
-            reserved => Ok(reserved),
-        }
-    }
-}
-
-pub(super) struct Allowance<'a, 'b> {
-    pub(super) budget: &'a Budget<'b>,
-    reserved: u64,
-    /// The number of search states that may still be created under the current limit.
-    limit: u64,
-}
-
-impl<'a, 'b> Allowance<'a, 'b> {
-    pub(super) fn new(budget: &'a Budget<'b>) -> Self {
-        Self {
-            budget,
-            reserved: 0,
-            limit: u64::MAX,
-        }
-    }
-
-    /// Runs `f`, which may create at most `limit` search states.
-    pub(super) fn with_limit<T>(&mut self, limit: u64, f: impl FnOnce(&mut Self) -> T) -> T {
-        self.limit = limit;
-        let value = f(self);
-        self.limit = u64::MAX;
-        value
-    }
-
-    /// Counts one new search state against the budget. `bytes` is the search's current memory use, including imminent
-    /// growth.
-    pub(super) fn charge(&mut self, bytes: usize) -> Result<(), Exhausted> {
-        if bytes > self.budget.bytes_per_part {
+        if bytes > self.bytes_max {
             return Err(Exhausted::Bytes);
         }
-        if self.limit == 0 {
-            return Err(Exhausted::Configurations);
-        }
-        self.limit -= 1;
-        if self.reserved == 0 {
-            self.reserved = self.budget.reserve()?;
-        }
-        self.reserved -= 1;
+        self.left = self.left.checked_sub(1).ok_or(Exhausted::Configurations)?;
         Ok(())
-    }
-}
-
-impl Drop for Allowance<'_, '_> {
-    fn drop(&mut self) {
-        self.budget
-            .configurations
-            .fetch_add(self.reserved, Ordering::Relaxed);
     }
 }

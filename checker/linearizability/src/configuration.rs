@@ -69,6 +69,8 @@ pub(super) struct Antichain<const W: usize> {
     /// A hash index over the search states, by model state and applied writes. Built only for larger sets.
     heads: HashMap<(u32, Slots<W>), u32, BuildFastHasher>,
     writes: Slots<W>,
+    /// The number of comparisons that the latest insertion made.
+    pub(super) comparisons: u64,
 }
 
 struct Entry<const W: usize> {
@@ -90,6 +92,7 @@ impl<const W: usize> Antichain<W> {
             all: Vec::new(),
             heads: HashMap::default(),
             writes: Slots::EMPTY,
+            comparisons: 0,
         }
     }
 
@@ -118,7 +121,9 @@ impl<const W: usize> Antichain<W> {
         }
         let head = self.heads.get(&key).copied().unwrap_or(NONE);
         let mut at = if by_table { head } else { 0 };
+        self.comparisons = 0;
         while (at as usize) < self.all.len() {
+            self.comparisons += 1;
             let is_peer = by_table || self.key(&self.all[at as usize].configuration) == key;
             let entry = &mut self.all[at as usize];
             if is_peer && !entry.dominated {

@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use super::Model;
 use super::budget::{Allowance, Exhausted, table_bytes, vec_bytes};
 use super::configuration::{Configuration, Slots};
-use super::machine::{DeadEnd, Machine, SearchResult};
+use super::machine::{Machine, SearchResult};
 use super::plan::{Event, Kind};
 use super::replay::unfold;
 use super::tables::{BuildFastHasher, NONE};
@@ -21,8 +21,10 @@ struct DepthSearch<'m, 'a, M: Model, const W: usize> {
     machine: &'m mut Machine<'a, M, W>,
     visited: VisitedSet<W>,
     stack: Vec<(usize, Configuration<W>)>,
+    round: u32,
     furthest: usize,
-    dead_end: Option<DeadEnd<M::State>>,
+    /// The operation at which the search states that got furthest were stuck.
+    stuck_at: u32,
     at_furthest: Vec<Configuration<W>>,
 }
 
@@ -30,6 +32,7 @@ struct DepthSearch<'m, 'a, M: Model, const W: usize> {
 pub(super) fn descend<M: Model, const W: usize>(
     machine: &mut Machine<M, W>,
     frontier: Vec<Configuration<W>>,
+    round: u32,
     allowance: &mut Allowance,
 ) -> SearchResult<M::State> {
     let start = machine.at;
@@ -37,8 +40,9 @@ pub(super) fn descend<M: Model, const W: usize>(
         machine,
         visited: VisitedSet::default(),
         stack: frontier.into_iter().map(|c| (start, c)).collect(),
+        round,
         furthest: start,
-        dead_end: None,
+        stuck_at: NONE,
         at_furthest: Vec::new(),
     };
     match depth.run(allowance) {
@@ -46,7 +50,10 @@ pub(super) fn descend<M: Model, const W: usize>(
             let machine = depth.machine;
             SearchResult::Order(unfold(machine.plan, &machine.trace.path(end.trace)))
         }
-        Ok(None) => SearchResult::DeadEnd(depth.dead_end.expect("every path reached a dead end")),
+        Ok(None) => {
+            depth.machine.seek(depth.furthest);
+            SearchResult::DeadEnd(depth.machine.dead_end(depth.stuck_at, &depth.at_furthest))
+        }
         Err(why) => {
             let furthest = depth.furthest;
             depth.machine.seek(furthest);
@@ -105,14 +112,14 @@ impl<M: Model, const W: usize> DepthSearch<'_, '_, M, W> {
     /// Records the furthest event of the history that the search has reached, and the search states at that event.
     fn record_progress(&mut self, configuration: Configuration<W>, number: u32) {
         let at = self.machine.at;
-        if at > self.furthest || self.dead_end.is_none() {
+        if at > self.furthest || self.at_furthest.is_empty() {
             self.furthest = at;
             self.at_furthest.clear();
         } else if at < self.furthest || self.at_furthest.len() == FURTHEST_MAX {
             return;
         }
         self.at_furthest.push(configuration);
-        self.dead_end = Some(self.machine.dead_end(number, &self.at_furthest));
+        self.stuck_at = number;
     }
 
     fn branch(
@@ -121,7 +128,10 @@ impl<M: Model, const W: usize> DepthSearch<'_, '_, M, W> {
         allowance: &mut Allowance,
     ) -> Result<(), Exhausted> {
         let event = self.machine.at;
-        if !self.visited.insert(event, &configuration, self.machine) {
+        if !self
+            .visited
+            .insert(event, &configuration, self.machine, allowance)
+        {
             return Ok(());
         }
         let used = configuration.used;
@@ -143,10 +153,18 @@ impl<M: Model, const W: usize> DepthSearch<'_, '_, M, W> {
         // The stack pops the last entry first. Prefer successors in which the returning operation has
         // taken effect, and among them those that use an unknown-result operation, since known ones must
         // run anyway. Among the rest, prefer those that save unknown-result operations for later reads.
+        // Every other round always saves them, since one order of successors can get stuck where another does not.
         self.stack[first..].reverse();
         self.stack[first..].sort_by_key(|(_, next)| {
             let (is_placed, by_unknown) = (next.done.has(slot), next.used != used);
-            (is_placed, is_placed == by_unknown)
+            (
+                is_placed,
+                if self.round.is_multiple_of(2) {
+                    is_placed == by_unknown
+                } else {
+                    !by_unknown
+                },
+            )
         });
         Ok(())
     }
@@ -175,16 +193,23 @@ impl<const W: usize> VisitedSet<W> {
         event: usize,
         new: &Configuration<W>,
         machine: &Machine<M, W>,
+        allowance: &mut Allowance,
     ) -> bool {
         let key = (event as u32, new.state, new.done.within(&machine.writes));
         let head = self.heads.entry(key).or_insert(NONE);
         let mut at = *head;
+        let mut comparisons = 0;
         while at != NONE {
             let (done, used, next) = self.all[at as usize];
             if new.done.is_subset(&done) && machine.used.is_within(used, new.used) {
-                return false;
+                break;
             }
+            comparisons += 1;
             at = next;
+        }
+        allowance.charge_comparisons(comparisons);
+        if at != NONE {
+            return false;
         }
         self.all.push((new.done, new.used, *head));
         *head = self.all.len() as u32 - 1;

@@ -32,6 +32,11 @@ impl<const W: usize> Walk<W> {
         }
     }
 
+    /// Frees the walk's other memory.
+    pub(super) fn into_frontier(self) -> Vec<Configuration<W>> {
+        self.frontier
+    }
+
     pub(super) fn until<M: Model>(
         &mut self,
         end: usize,
@@ -142,6 +147,7 @@ impl<const W: usize> Expansion<W> {
                     if set.insert(next, &machine.used) {
                         set.last_mut().trace = machine.place(from.trace, by);
                     }
+                    allowance.charge_comparisons(set.comparisons);
                     Ok(())
                 })?;
             }

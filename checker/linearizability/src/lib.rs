@@ -46,6 +46,8 @@
 //!
 //! # How it works
 //!
+//! `parts::find_order` shows the order: exact methods for common data types, a pass that can only refute, and last the search.
+//!
 //! The problem is NP-complete even for one register if values repeat (Gibbons & Korach 1997). Every
 //! search is therefore bounded, and returns [`Verdict::Inconclusive`] if it is cut short.
 //!
@@ -62,37 +64,37 @@
 //!   pending operations can never become legal.
 //! * *Dominance.* Of two configurations with the same state and pending writes, the one with fewer
 //!   reads done or more unknown-result operations used is dropped.
-//! * *Hindsight.* A model may [study](Model::study) the history and reject steps that a later response
-//!   rules out, such as appends in a different order than a later read shows.
+//! * *Hindsight.* A model may [study](Model::study) the history and reject steps that a later response rules out.
 //! * *Unknown results.* Equal operations are interchangeable, and are used in call order. Those that
 //!   [`Model::unobserved`] returns are left out.
 //! * *Interned states*, which are freed when no configuration refers to them. Only the order itself
 //!   grows with the length of the history.
 //! * *Partitions* (Horn & Kroening, *Faster linearizability checking via P-compositionality*, 2015).
 //!
-//! When more than a few configurations survive an event, a depth-first search is tried from there, with a
-//! budget proportional to the history's length. If many orders are legal, it finds one quickly. Otherwise
-//! the breadth-first search resumes until it exceeds [`Options::frontier_max`], and the rest is depth-first.
+//! The parts of a history share the budget in rounds, each of which tries a depth-first and a breadth-first search.
 //!
 //! A core is found by weakening the history: dropping reads and forgetting the results of writes. Both
 //! preserve every legal order, so a weakened history that still fails proves the violation. If more than
-//! five operations remain, the core may start in the middle of the history, from every configuration that
+//! eight results remain, the core may start in the middle of the history, from every configuration that
 //! is reachable there ([`Witness::starts`]).
 #![forbid(unsafe_code)]
 
 mod budget;
 mod configuration;
 mod depth;
+mod display;
 mod events;
 mod frontier;
 mod machine;
 #[cfg(doctest)]
 mod manual;
+mod methods;
 pub mod models;
 mod parts;
 mod plan;
 mod prefix;
 mod replay;
+mod rounds;
 mod search;
 mod shrink;
 #[cfg(any(test, feature = "stateright"))]
@@ -101,10 +103,18 @@ mod starting_at;
 mod tables;
 mod witness;
 
+#[doc(hidden)]
+pub use budget::Exhausted;
 pub use events::{Event, EventError, history_from_events};
+#[doc(hidden)]
+pub use methods::{Anomaly, Decision, Refutation, Subject};
 pub use parts::check;
+#[doc(hidden)]
+pub use parts::{Checked, check_parts};
 pub use prefix::order_before;
 pub use replay::replay;
+#[doc(hidden)]
+pub use shrink::RESULTS_MAX;
 pub use shrink::{CoreOperation, Start};
 #[cfg(any(test, feature = "stateright"))]
 pub use spec::{Spec, SpecOp};
@@ -174,9 +184,29 @@ pub trait Model: Clone + Sync {
         vec![(0..operations.len()).collect()]
     }
 
-    /// The memory that a state uses, in bytes, for the budget.
-    fn bytes(&self, _state: &Self::State) -> usize {
-        size_of::<Self::State>()
+    /// The memory that a state uses, in bytes, for the budget. By default, it is estimated from what the state hashes.
+    fn bytes(&self, state: &Self::State) -> usize {
+        budget::estimate_bytes(state)
+    }
+
+    /// Decides a part of a history without a search, if the data type allows that.
+    #[doc(hidden)]
+    fn decide(
+        &self,
+        _start: &Self::State,
+        _operations: &[&Operation<Self::Op>],
+    ) -> Option<Decision> {
+        None
+    }
+
+    /// Looks for a violation in one pass, which may miss it.
+    #[doc(hidden)]
+    fn refute(
+        &self,
+        _start: &Self::State,
+        _operations: &[&Operation<Self::Op>],
+    ) -> Option<Refutation> {
+        None
     }
 
     /// Explains why the operation is illegal in `state`.

@@ -35,6 +35,10 @@ pub(super) struct Machine<'a, M: Model, const W: usize> {
     /// The groups of identical operations with unknown results that have been invoked so far, in order of first
     /// invocation.
     classes: Vec<u32>,
+    /// Whether an operation with an unknown result may take effect any number of times. That only adds orders.
+    pub(super) reuses_unknown: bool,
+    /// A buffer for [`Self::follow`].
+    candidates: Vec<Number>,
 }
 
 impl<'a, M: Model, const W: usize> Machine<'a, M, W> {
@@ -50,6 +54,8 @@ impl<'a, M: Model, const W: usize> Machine<'a, M, W> {
             writes: Slots::EMPTY,
             called: vec![0; plan.classes.len()],
             classes: Vec::new(),
+            reuses_unknown: false,
+            candidates: Vec::new(),
         }
     }
 
@@ -163,14 +169,25 @@ impl<'a, M: Model, const W: usize> Machine<'a, M, W> {
         from: Configuration<W>,
         mut emit: impl FnMut(&mut Self, Number, Configuration<W>) -> Result<(), Exhausted>,
     ) -> Result<(), Exhausted> {
-        for slot in self.writes.without(&from.done).iter() {
-            let number = self.pending[slot as usize];
+        let plan = self.plan;
+        let mut candidates = std::mem::take(&mut self.candidates);
+        candidates.clear();
+        let open = self.writes.without(&from.done).iter();
+        candidates.extend(open.map(|slot| self.pending[slot as usize]));
+        // Of equal writes, the one that returns first can always go first.
+        candidates
+            .sort_unstable_by_key(|number| (plan.twins[*number as usize], plan.deadline(*number)));
+        candidates.dedup_by_key(|number| plan.twins[*number as usize]);
+        candidates.sort_unstable_by_key(|number| plan.deadline(*number));
+        for &number in &candidates {
+            let slot = plan.slot(number);
             if let Some(state) = self.step(from.state, number) {
                 let mut next = Configuration { state, ..from };
                 next.done.insert(slot);
                 emit(self, number, next)?;
             }
         }
+        self.candidates = candidates;
         for position in 0..self.classes.len() {
             let class = self.classes[position];
             let count = self.used.count(from.used, class);
@@ -180,7 +197,11 @@ impl<'a, M: Model, const W: usize> Machine<'a, M, W> {
             let number = self.plan.classes[class as usize][count as usize];
             match self.step(from.state, number) {
                 Some(state) if state != from.state => {
-                    let used = self.used.plus_one(from.used, class);
+                    let used = if self.reuses_unknown {
+                        from.used
+                    } else {
+                        self.used.plus_one(from.used, class)
+                    };
                     emit(
                         self,
                         number,
@@ -195,6 +216,15 @@ impl<'a, M: Model, const W: usize> Machine<'a, M, W> {
             }
         }
         Ok(())
+    }
+
+    /// The operations with unknown results that have taken effect in a search state.
+    pub(super) fn used_operations(&self, configuration: &Configuration<W>) -> Vec<Number> {
+        let used = |class: &u32| {
+            let count = self.used.count(configuration.used, *class);
+            &self.plan.classes[*class as usize][..count as usize]
+        };
+        self.classes.iter().flat_map(used).copied().collect()
     }
 
     fn step(&mut self, state: u32, number: Number) -> Option<u32> {

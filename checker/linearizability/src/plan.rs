@@ -34,6 +34,8 @@ pub(super) struct Plan<'a, M: Model> {
     pub(super) slots: usize,
     /// The operations with unknown results, grouped so that identical ones are together. Each group is in call order.
     pub(super) classes: Vec<Vec<Number>>,
+    /// For each write with a result, a number that it shares with the writes that are equal to it.
+    pub(super) twins: Vec<u32>,
     pub(super) bytes: usize,
 }
 
@@ -70,11 +72,13 @@ impl<'a, M: Model> Plan<'a, M> {
             events: Vec::new(),
             slots: 0,
             classes: Vec::new(),
+            twins: Vec::new(),
             bytes: 0,
         };
         plan.lay_out_events();
         plan.assign_slots();
-        let each = size_of::<(&Operation<M::Op>, usize, usize, Kind, [Event; 2])>();
+        plan.find_twins();
+        let each = size_of::<(&Operation<M::Op>, usize, usize, Kind, u32, [Event; 2])>();
         let lists = plan.classes.len() * (size_of::<Vec<Number>>() + 4 * size_of::<Number>());
         plan.bytes = each * plan.operations.len() + lists;
         plan
@@ -135,6 +139,32 @@ impl<'a, M: Model> Plan<'a, M> {
                 }
             }
         }
+    }
+
+    /// Numbers the writes, so that those which are equal and overlap get the same number.
+    fn find_twins(&mut self) {
+        // The number of each pending write, and how many are pending.
+        let mut pending: HashMap<&M::Op, (u32, u32), BuildFastHasher> = HashMap::default();
+        self.twins = vec![0; self.operations.len()];
+        for event in &self.events {
+            let (Event::Call(number) | Event::Return(number)) = *event;
+            if !matches!(self.kinds[number as usize], Kind::Write { .. }) {
+                continue;
+            }
+            let op = &self.operations[number as usize].op;
+            let (twin, count) = pending.entry(op).or_insert((number, 0));
+            self.twins[number as usize] = *twin;
+            match event {
+                Event::Call(_) => *count += 1,
+                Event::Return(_) if *count > 1 => *count -= 1,
+                Event::Return(_) => drop(pending.remove(op)),
+            }
+        }
+    }
+
+    /// Orders operations as their returns are ordered among the events.
+    pub(super) fn deadline(&self, number: Number) -> (Option<u64>, Number) {
+        (self.operations[number as usize].ret, number)
     }
 
     /// The index that an operation with a known result has among the pending operations.

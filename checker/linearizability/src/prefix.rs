@@ -1,6 +1,7 @@
-//! The order that a report draws.
+//! The history as it was known at some time, which gives the order up to a violation.
 
-use crate::{Model, Operation, Options, Verdict, check};
+use crate::parts::{find_order, partition};
+use crate::{Model, Operation, Options};
 
 /// A legal order of everything that returned before `time`, as indexes into the history. It may include operations that
 /// were still pending, with their results [forgotten](Model::forget). `None` if no such order was found.
@@ -12,22 +13,46 @@ pub fn order_before<M: Model>(
     time: u64,
     options: &Options,
 ) -> Option<Vec<usize>> {
-    let mut indexes = Vec::new();
-    let mut prefix = Vec::new();
-    for (index, operation) in history.iter().enumerate() {
-        if operation.call >= time {
-            continue;
+    let prefix = Prefix::before(model, history, 0..history.len(), time);
+    let order = prefix.order(model, options)?;
+    Some(order.into_iter().map(|at| prefix.indexes[at]).collect())
+}
+
+pub(super) struct Prefix<Op> {
+    pub(super) operations: Vec<Operation<Op>>,
+    /// Each operation's index in the history.
+    pub(super) indexes: Vec<usize>,
+}
+
+impl<Op: Clone> Prefix<Op> {
+    pub(super) fn before<M: Model<Op = Op>>(
+        model: &M,
+        history: &[Operation<Op>],
+        part: impl Iterator<Item = usize>,
+        time: u64,
+    ) -> Self {
+        let indexes: Vec<_> = part.filter(|index| history[*index].call < time).collect();
+        let as_known = |index: &usize| {
+            let mut operation = history[*index].clone();
+            if operation.ret.take_if(|ret| *ret >= time).is_some()
+                && !model.is_read_only(&operation.op)
+            {
+                operation.op = model.forget(&operation.op);
+            }
+            operation
+        };
+        Self {
+            operations: indexes.iter().map(as_known).collect(),
+            indexes,
         }
-        indexes.push(index);
-        let mut operation = operation.clone();
-        if operation.ret.take_if(|ret| *ret >= time).is_some() && !model.is_read_only(&operation.op)
-        {
-            operation.op = model.forget(&operation.op);
-        }
-        prefix.push(operation);
     }
-    match check(model, &prefix, options) {
-        Verdict::Holds { order } => Some(order.into_iter().map(|at| indexes[at]).collect()),
-        Verdict::Violated { .. } | Verdict::Inconclusive { .. } => None,
+
+    pub(super) fn order<M: Model<Op = Op>>(
+        &self,
+        model: &M,
+        options: &Options,
+    ) -> Option<Vec<usize>> {
+        let parts = partition(model, &self.operations, options);
+        find_order(model, &self.operations, &parts, options).ok()
     }
 }

@@ -42,11 +42,40 @@ pub(super) fn unfold<M: Model>(plan: &Plan<M>, path: &[TraceNode]) -> Vec<Number
     order
 }
 
+/// Merges the linearizations of a history's independent parts (such as one per key) into one order. Each operation is
+/// assigned the earliest time that is consistent with its own part's linearization. That time lies between the
+/// operation's call and return, so sorting by it gives an order that respects real time.
+pub(super) fn merge(orders: Vec<Vec<usize>>, call_of: impl Fn(usize) -> u64) -> Vec<usize> {
+    if orders.len() == 1 {
+        return orders.into_iter().flatten().collect();
+    }
+    let mut moments = Vec::new();
+    for (part, order) in orders.into_iter().enumerate() {
+        let mut moment = 0;
+        for (position, i) in order.into_iter().enumerate() {
+            moment = moment.max(call_of(i));
+            moments.push((moment, part, position, i));
+        }
+    }
+    moments.sort_unstable();
+    moments.into_iter().map(|(.., i)| i).collect()
+}
+
 /// Verifies that an order proves a history linearizable: it contains every operation with a known result,
 /// has no duplicates, is legal in the model, and respects real time.
 pub fn replay<M: Model>(
     model: &M,
     operations: &[Operation<M::Op>],
+    order: &[usize],
+) -> Result<(), String> {
+    replay_parts(model, operations, &model.partition(operations), order)
+}
+
+/// Like [`replay`], with each part starting from the initial state.
+pub(super) fn replay_parts<M: Model>(
+    model: &M,
+    operations: &[Operation<M::Op>],
+    parts: &[Vec<usize>],
     order: &[usize],
 ) -> Result<(), String> {
     let mut place = vec![None; operations.len()];
@@ -69,22 +98,25 @@ pub fn replay<M: Model>(
     if let Some(missing) = (0..operations.len()).find(|&i| place[i].is_none() && known(i)) {
         return Err(format!("operation {missing} is missing"));
     }
-    let parts = model.partition(operations);
     let is_whole = parts.len() == 1;
     for part in parts {
         let placed = if is_whole {
             order.to_vec()
         } else {
-            let mut placed: Vec<_> = part.into_iter().filter(|&i| place[i].is_some()).collect();
+            let mut placed: Vec<_> = part
+                .iter()
+                .copied()
+                .filter(|&i| place[i].is_some())
+                .collect();
             placed.sort_unstable_by_key(|&i| place[i]);
             placed
         };
         let mut state = model.initial();
         for i in placed {
             let op = &operations[i].op;
-            state = model
-                .step(&state, op)
-                .ok_or_else(|| format!("operation {i}: {}", model.refusal(&state, op)))?;
+            if !model.apply(&mut state, op) {
+                return Err(format!("operation {i}: {}", model.refusal(&state, op)));
+            }
         }
     }
     Ok(())

@@ -1,18 +1,27 @@
 //! Shrinks a violation to a core: a few operations that are not linearizable by themselves.
 
+use std::collections::HashSet;
 use std::sync::atomic::Ordering;
 
-use super::budget::{Allowance, Budget};
+use super::budget::Allowance;
 use super::machine::SearchResult;
+use super::methods::{Decision, Refutation};
+use super::parts::decide_or_refute;
 use super::plan::{Event, Plan};
 use super::search::{cut_states, search};
 use super::{Model, Operation, Options};
 
-/// Up to this size, a counterexample is not shrunk further by cutting off the start of the history. Doing so makes it
+/// With at most this many results, a counterexample is not shrunk further by cutting off the start of the history. Doing so makes it
 /// harder to read, because the possible start states must then be listed too.
-const UNCUT_CORE_MAX: usize = 12;
+pub const RESULTS_MAX: usize = 8;
 
-/// Shrinking stops once a counterexample that starts mid-history has this few operations.
+/// A refutation with more results than this is not minimized, since each attempt reads the whole history.
+const MINIMIZED_MAX: usize = 16;
+
+/// The number of search states that may be spent on shrinking a refutation.
+const REFUTATION_BUDGET: u64 = 50_000;
+
+/// Shrinking stops once a counterexample that starts mid-history has this few results.
 const CUT_CORE_TARGET: usize = 5;
 
 /// The points in the history at which a shrunk counterexample may start, each given as a number of invocations before
@@ -35,12 +44,22 @@ pub(super) struct Core<S, Op> {
     pub(super) is_minimal: bool,
 }
 
+impl<S, Op> Core<S, Op> {
+    fn results(&self) -> usize {
+        self.operations
+            .iter()
+            .filter(|core| core.operation.ret.is_some())
+            .count()
+    }
+}
+
 /// Finds a small set of operations that shows why `operation` cannot take effect.
 pub(super) fn shrink<M: Model>(
     model: &M,
     history: &[Operation<M::Op>],
     part: &[usize],
     operation: usize,
+    refutation: Option<&Refutation>,
     options: &Options,
 ) -> Core<M::State, M::Op> {
     let mut shrinker = Shrinker {
@@ -63,15 +82,33 @@ pub(super) fn shrink<M: Model>(
         called.sort_by_key(|&i| (history[i].call, i));
         called
     };
-    shrinker.begin(called(shrinker.end));
-    if shrinker.is_violated(&shrinker.kept.clone()) != Some(true) {
-        // A model that uses hindsight may depend on later operations for the verdict.
-        shrinker.end = u64::MAX;
-        shrinker.begin(called(u64::MAX));
-    }
-    shrinker.attempt = attempt(options.core_max - shrinker.left);
-    let best = shrinker.whole();
-    if best.is_minimal && best.operations.len() <= UNCUT_CORE_MAX {
+    let best = if let Some(refutation) = refutation {
+        let kept: HashSet<_> = refutation.cited.iter().chain(&refutation.context).collect();
+        shrinker.end = kept
+            .iter()
+            .filter_map(|index| history[**index].ret)
+            .max()
+            .unwrap_or(0);
+        shrinker.called = called(shrinker.end);
+        shrinker.kept = shrinker
+            .called
+            .iter()
+            .map(|index| kept.contains(index))
+            .collect();
+        shrinker.left = options.core_max.min(REFUTATION_BUDGET);
+        let is_minimal = kept.len() <= MINIMIZED_MAX && shrinker.minimise();
+        shrinker.core(is_minimal)
+    } else {
+        shrinker.begin(called(shrinker.end));
+        if shrinker.is_violated(&shrinker.kept.clone()) != Some(true) {
+            // A model that uses hindsight may depend on later operations for the verdict.
+            shrinker.end = u64::MAX;
+            shrinker.begin(called(u64::MAX));
+        }
+        shrinker.attempt = attempt(options.core_max - shrinker.left);
+        shrinker.whole()
+    };
+    if best.results() <= RESULTS_MAX {
         return best;
     }
     shrinker.cut(part, operation, best)
@@ -138,9 +175,9 @@ impl<M: Model> Shrinker<'_, M> {
             .collect();
         let mut events: Vec<usize> = CUTS.iter().filter_map(|&k| calls.get(k).copied()).collect();
         events.reverse();
-        let budget = Budget::new(self.options, self.left, 1);
-        let cut_states = cut_states(&plan, &events, STARTS_MAX, &mut Allowance::new(&budget));
-        self.left = budget.left();
+        let mut allowance = Allowance::new(self.options, self.left);
+        let cut_states = cut_states(&plan, &events, STARTS_MAX, &mut allowance);
+        self.left = allowance.left;
         for (&event, cut_state) in events.iter().zip(&cut_states).rev() {
             if cut_state.is_empty() {
                 continue;
@@ -171,10 +208,10 @@ impl<M: Model> Shrinker<'_, M> {
             self.attempt = attempt(left - self.left);
             let is_minimal = self.minimise();
             let core = self.core(is_minimal);
-            if core.operations.len() < best.operations.len() {
+            if core.results() < best.results() {
                 best = core;
             }
-            if best.operations.len() <= CUT_CORE_TARGET {
+            if best.results() <= CUT_CORE_TARGET {
                 break;
             }
         }
@@ -189,7 +226,7 @@ impl<M: Model> Shrinker<'_, M> {
                 let operation = operation.clone();
                 weakened.push(CoreOperation { index, operation });
             } else if !self.model.is_read_only(&operation.op) {
-                let op = if self.has_returned(index) {
+                let op = if operation.ret.is_some() {
                     self.model.forget(&operation.op)
                 } else {
                     operation.op.clone()
@@ -225,13 +262,18 @@ impl<M: Model> Shrinker<'_, M> {
                 .filter(|core| !start.done.contains(&core.index))
                 .map(|core| core.operation.clone())
                 .collect();
+            match decide_or_refute(self.model, &start.state, &operations) {
+                Some(Decision::Refuted(_)) => continue,
+                Some(Decision::Order(_)) => return Some(false),
+                None => {}
+            }
             let part: Vec<_> = (0..operations.len()).collect();
             let limit = self.left.min(self.attempt);
-            let budget = Budget::new(self.options, limit, 1);
+            let mut allowance = Allowance::new(self.options, limit);
             let plan = Plan::new(self.model, start.state.clone(), &operations, &part);
-            let found = search(&plan, &mut Allowance::new(&budget));
-            self.left -= limit - budget.left();
-            match found? {
+            let found = search(&plan, 0, &mut allowance);
+            self.left -= limit - allowance.left;
+            match found {
                 SearchResult::DeadEnd(_) => {}
                 SearchResult::Order(_) => return Some(false),
                 SearchResult::Exhausted { .. } => return None,

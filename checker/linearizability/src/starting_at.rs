@@ -1,6 +1,6 @@
 //! Wraps a model so that it starts from a given state.
 
-use super::{Model, Operation};
+use super::{Decision, Model, Operation, Refutation};
 
 /// A model with a different initial state, for checking a window of a longer history.
 #[derive(Clone, Debug)]
@@ -54,6 +54,22 @@ impl<M: Model> Model for StartingAt<M> {
 
     fn bytes(&self, state: &M::State) -> usize {
         self.model.bytes(state)
+    }
+
+    fn apply(&self, state: &mut M::State, op: &M::Op) -> bool {
+        self.model.apply(state, op)
+    }
+
+    fn decide(&self, start: &Self::State, operations: &[&Operation<Self::Op>]) -> Option<Decision> {
+        self.model.decide(start, operations)
+    }
+
+    fn refute(
+        &self,
+        start: &Self::State,
+        operations: &[&Operation<Self::Op>],
+    ) -> Option<Refutation> {
+        self.model.refute(start, operations)
     }
 
     fn refusal(&self, state: &M::State, op: &M::Op) -> String {

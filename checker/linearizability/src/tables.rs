@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash, Hasher};
 
 use super::Model;
-use super::budget::{table_bytes, vec_bytes};
+use super::budget::{ALLOCATION_BYTES, table_bytes, vec_bytes};
 
 /// A fast multiplicative hash. Tables compare whole keys, so a collision only costs time.
 #[derive(Clone, Copy, Default)]
@@ -180,7 +180,7 @@ impl UsedCounts {
             return number;
         }
         let number = self.all.len() as u32;
-        self.heap_bytes += 2 * size_of_val(&*list);
+        self.heap_bytes += 2 * (size_of_val(&*list) + ALLOCATION_BYTES);
         self.all.push(list.clone());
         self.numbers.insert(list, number);
         number

@@ -1,5 +1,8 @@
 //! The proof that a history is not linearizable.
 
+use super::methods::{Decision, Refutation};
+use super::parts::decide_or_refute;
+use super::prefix::Prefix;
 use super::shrink::{CoreOperation, Start, shrink};
 use super::{Model, Operation, Options, StartingAt};
 
@@ -8,7 +11,8 @@ pub struct Witness<State, Op> {
     /// The history index of the operation that no order can include; everything that returned before it can
     /// be ordered. After a depth-first search, this is the operation that ends the longest order.
     pub operation: usize,
-    /// The first few states that are reachable just before that operation.
+    /// The first few states that are reachable just before that operation. Empty if the violation was found without a
+    /// search, and a short one finds no order up to it.
     pub survivors: Vec<Survivor<State>>,
     /// A small counterexample: operations that are not linearizable on their own, in call order. A few keep their
     /// results; the other writes have theirs erased, and the other reads are dropped. This preserves every legal order,
@@ -39,6 +43,63 @@ pub struct Refused {
 
 const PENDING_MAX: usize = 32;
 
+/// The number of search states that may be spent on a state before a violation that is already proven.
+const SURVIVOR_BUDGET: u64 = 100_000;
+
+impl Refutation {
+    /// Keeps the operations that have results, each once and in call order. Returns the one that is impossible.
+    fn normalize<Op>(&mut self, history: &[Operation<Op>]) -> usize {
+        for list in [&mut self.cited, &mut self.context] {
+            list.retain(|index| history[*index].ret.is_some());
+            list.sort_by_key(|index| (history[*index].call, *index));
+            list.dedup();
+        }
+        self.context.retain(|index| !self.cited.contains(index));
+        let last = self.cited.iter().max_by_key(|index| history[**index].ret);
+        self.culprit
+            .or(last.copied())
+            .expect("a refutation cites a result")
+    }
+
+    /// Bisects for the first violation that needs no search, and returns it with its impossible operation.
+    fn earliest<M: Model>(
+        mut self,
+        model: &M,
+        history: &[Operation<M::Op>],
+        part: &[usize],
+    ) -> (Self, usize) {
+        let mut returns: Vec<_> = part
+            .iter()
+            .filter_map(|index| history[*index].ret)
+            .collect();
+        returns.sort_unstable();
+        returns.dedup();
+        let position =
+            |index: usize| returns.partition_point(|ret| Some(*ret) < history[index].ret);
+        let mut culprit = self.normalize(history);
+        // No violation is known before the return at this position.
+        let mut clean = 0;
+        // Most histories have only one violation.
+        let mut probe = position(culprit);
+        while clean < probe {
+            let prefix = Prefix::before(model, history, part.iter().copied(), returns[probe]);
+            if let Some(Decision::Refuted(earlier)) =
+                decide_or_refute(model, &model.initial(), &prefix.operations)
+            {
+                self = earlier.renumber(&prefix.indexes);
+                let is_known = |index: &usize| history[*index].ret < Some(returns[probe]);
+                self.cited.retain(is_known);
+                self.context.retain(is_known);
+                culprit = self.normalize(history);
+            } else {
+                clean = probe;
+            }
+            probe = (clean + position(culprit)).div_ceil(2);
+        }
+        (self, culprit)
+    }
+}
+
 impl<State: Clone, Op: Clone> Witness<State, Op> {
     pub(super) fn new<M: Model<State = State, Op = Op>>(
         model: &M,
@@ -46,6 +107,7 @@ impl<State: Clone, Op: Clone> Witness<State, Op> {
         part: &[usize],
         operation: usize,
         survivors: Vec<(State, Vec<usize>)>,
+        refutation: Option<&Refutation>,
         options: &Options,
     ) -> Self {
         let studied: Vec<_> = part.iter().map(|&i| &history[i]).collect();
@@ -64,7 +126,7 @@ impl<State: Clone, Op: Clone> Witness<State, Op> {
                 Survivor { state, pending }
             })
             .collect();
-        let core = shrink(model, history, part, operation, options);
+        let core = shrink(model, history, part, operation, refutation, options);
         Self {
             operation,
             survivors,
@@ -72,6 +134,40 @@ impl<State: Clone, Op: Clone> Witness<State, Op> {
             starts: core.starts,
             is_minimal: core.is_minimal,
         }
+    }
+
+    pub(super) fn of_refutation<M: Model<State = State, Op = Op>>(
+        model: &M,
+        history: &[Operation<Op>],
+        part: &[usize],
+        refutation: Refutation,
+        options: &Options,
+    ) -> (Self, Refutation) {
+        let (refutation, operation) = refutation.earliest(model, history, part);
+        let time = history[operation].ret.unwrap_or(u64::MAX);
+        let prefix = Prefix::before(model, history, part.iter().copied(), time);
+        let brief = Options {
+            configurations_max: options.core_max.min(SURVIVOR_BUDGET),
+            ..*options
+        };
+        let survivor = prefix.order(model, &brief).map(|order| {
+            let mut state = model.initial();
+            for at in order {
+                model.apply(&mut state, &prefix.operations[at].op);
+            }
+            (state, vec![operation])
+        });
+        let survivors = survivor.into_iter().collect();
+        let witness = Self::new(
+            model,
+            history,
+            part,
+            operation,
+            survivors,
+            Some(&refutation),
+            options,
+        );
+        (witness, refutation)
     }
 
     /// The counterexample as standalone histories, one per start state. None of them is linearizable.

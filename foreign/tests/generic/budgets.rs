@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 
 use foreign::generic::{Operation, Options, Verdict, check};
 use foreign::models::RegisterOp::{Read, Write};
-use foreign::models::{Queue, QueueOp, Register, RegisterOp};
+use foreign::models::{KeyValue, KeyValueOp, Queue, QueueOp, Register, RegisterOp};
 
 use super::counted::peak;
 use super::lean::{Op, Revisions, history};
+use super::searched::Searched;
 
 /// 32 concurrent clients, and hundreds of unknown-result puts that could fill the unclaimed revisions.
 fn unknown_puts() -> Vec<Operation<Op>> {
@@ -66,10 +67,32 @@ fn memory_budget_is_respected() {
         frontier_max: usize::MAX,
         ..Options::default()
     };
-    let (verdict, held) = peak(|| check(&Queue, &enqueues(), &options));
+    let (verdict, held) = peak(|| check(&Searched(Queue), &enqueues(), &options));
     println!("{held} of {} with large states", options.bytes_max);
     reached(verdict, "bytes");
     assert!(held <= options.bytes_max + options.bytes_max / 10, "{held}");
+}
+
+#[test]
+fn memory_budget_counts_the_nodes_of_small_maps() {
+    // An empty value keeps the exact method out.
+    let append = |length| Operation {
+        op: KeyValueOp::Append {
+            key: "k".into(),
+            value: format!("{length},").repeat(length),
+        },
+        call: 0,
+        ret: Some(10),
+    };
+    let history: Vec<_> = (0..12).map(append).collect();
+    let options = Options {
+        bytes_max: 1 << 20,
+        frontier_max: usize::MAX,
+        ..Options::default()
+    };
+    let (verdict, held) = peak(|| check(&KeyValue::default(), &history, &options));
+    reached(verdict, "bytes");
+    assert!(held <= options.bytes_max, "{held}");
 }
 
 #[test]
@@ -115,7 +138,7 @@ fn configuration_budget_is_respected() {
             ..Options::default()
         };
         matches!(
-            check(&Register, &history, &options),
+            check(&Searched(Register), &history, &options),
             Verdict::Violated { .. }
         )
     };

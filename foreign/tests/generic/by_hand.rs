@@ -2,11 +2,12 @@
 
 use std::sync::atomic::AtomicBool;
 
-use foreign::generic::{Operation, Options, Verdict, check, replay};
+use foreign::generic::{Operation, Options, Verdict, check, check_parts, replay};
 use foreign::models::RegisterOp::{Read, Write};
 use foreign::models::{Register, RegisterOp};
 
 use super::lean;
+use super::searched::Searched;
 
 fn op(op: RegisterOp, call: u64, ret: impl Into<Option<u64>>) -> Operation<RegisterOp> {
     Operation {
@@ -106,14 +107,39 @@ fn exhausted_budget_is_inconclusive() {
         ..Options::default()
     };
     for options in [few, narrow, small, stopped] {
-        let verdict = check(&Register, &hard(), &options);
+        let verdict = check(&Searched(Register), &hard(), &options);
         assert!(
             matches!(verdict, Verdict::Inconclusive { .. }),
             "{options:?}: {verdict:?}"
         );
     }
-    let verdict = check(&Register, &hard(), &Options::default());
+    let verdict = check(&Searched(Register), &hard(), &Options::default());
     assert!(matches!(verdict, Verdict::Violated { .. }));
+}
+
+#[test]
+fn a_hard_part_hides_no_violation_in_another() {
+    let mut history: Vec<_> = (0..40).map(|i| op(Write(Some(i)), 0, 10)).collect();
+    history.extend([op(Read(Some(99)), 30, 31), op(Read(Some(1)), 0, 1)]);
+    let parts = [(0..41).collect(), vec![41]];
+    let checked = check_parts(&Searched(Register), &history, &parts, &Options::default());
+    assert!(matches!(checked.verdict, Verdict::Violated { witness } if witness.operation == 41));
+}
+
+#[test]
+fn the_first_of_several_stale_reads_is_reported() {
+    let mut history: Vec<_> = (0..20)
+        .map(|i| op(Write(Some(i as i64)), 10 * i, 10 * i + 1))
+        .collect();
+    history.extend([op(Read(Some(0)), 195, 196), op(Read(Some(5)), 65, 66)]);
+    assert_eq!(
+        check(&Register, &history, &Options::default()).to_string(),
+        "The history is not linearizable. From the state None, no order explains:
+  operation 5, from 50 to 51: Write(Some(5))
+  operation 6, from 60 to 61: Write(Some(6))
+  operation 21, from 65 to 66: Read(Some(5))
+Operation 21 does not fit: Read(Some(5)), but the register holds Some(6)"
+    );
 }
 
 #[test]
@@ -146,7 +172,7 @@ fn replay_rejects_invalid_orders() {
 fn many_operations_may_be_pending() {
     let mut history: Vec<_> = (0..300).map(|i| op(Read(Some(1)), 0, 1000 + i)).collect();
     history.push(op(Write(Some(1)), 500, 2000));
-    let verdict = check(&Register, &history, &Options::default());
+    let verdict = check(&Searched(Register), &history, &Options::default());
     let Verdict::Holds { order } = verdict else {
         panic!("{verdict:?}")
     };

@@ -66,8 +66,11 @@ fn judge<M: Model>(
                     "{name}: {core:?}"
                 );
             }
-            assert!(witness.core.len() <= 12, "{name}: {witness:?}");
             let known = |c: &&CoreOperation<M::Op>| c.operation.ret.is_some();
+            assert!(
+                witness.core.iter().filter(known).count() <= 8,
+                "{name}: {witness:?}"
+            );
             println!(
                 "{name}: {} results and {} operations after {} starts are the core",
                 witness.core.iter().filter(known).count(),

@@ -7,6 +7,7 @@ mod counted;
 #[path = "../../benches/support/lean.rs"]
 mod lean;
 mod random;
+mod searched;
 pub(crate) mod subjects;
 
 #[global_allocator]

@@ -195,14 +195,12 @@ fn finding_cites_the_lines_of_the_file() {
   lines 2 and 3: process 0 wrote 1
   lines 4 and 5: process 0 wrote 2
   lines 6 and 7: process 1 read 1
-After all earlier operations, the register holds 2: process 1 read 1 (lines 6 and 7) does not fit."
+The value 1 is stale: it had been replaced, and no operation can have written it again in between."
     );
-    let checked = ("registers cross-checked by zones".to_owned(), 1);
-    assert!(judged.report.figures.contains(&checked));
 }
 
 #[test]
-fn zone_check_finds_a_violation_after_the_search_budget_is_exhausted() {
+fn unique_values_need_no_search() {
     let history = read_bytes(STALE.as_bytes(), Format::JepsenEdn).expect("a history");
     let options = Options {
         configurations_max: Some(0),
@@ -210,11 +208,10 @@ fn zone_check_finds_a_violation_after_the_search_budget_is_exhausted() {
     };
     let judged = judge(&history, &options).expect("a judgement");
     assert_eq!(judged.verdict(), Verdict::Violated);
-    assert_eq!(judged.report.engine, checker::zones::ENGINE);
     let fresh = STALE.replace(":read, :value [\"k\" 1]", ":read, :value [\"k\" 2]");
     let history = read_bytes(fresh.as_bytes(), Format::JepsenEdn).expect("a history");
     let judged = judge(&history, &options).expect("a judgement");
-    assert_eq!(judged.exit(), Exit::Inconclusive, "no order was replayed");
+    assert_eq!(judged.exit(), Exit::Holds);
 }
 
 #[test]
@@ -237,6 +234,7 @@ fn stop_flag_interrupts_the_search() {
         "{:?}",
         judged.report
     );
+    assert!(judged.report.findings[0].explanation[0].ends_with("--timeout."));
 }
 
 #[test]

@@ -1,6 +1,8 @@
 use std::collections::HashSet;
 
-use super::{Value, unknown_where};
+use super::{Value, as_register, unknown_where};
+use crate::methods::register::{self, Effect};
+use crate::methods::{Decision, Refutation, pairs};
 use crate::{Model, Operation};
 
 /// A register with compare-and-set that starts empty: the object of most of Jepsen's tests.
@@ -20,6 +22,23 @@ pub enum CasRegisterOp {
 }
 
 use CasRegisterOp::{Cas, Read, Write};
+
+impl CasRegisterOp {
+    /// What the operation did if it took effect. `None` for a compare-and-set that returned without saying.
+    pub(super) fn effect(&self, has_returned: bool) -> Option<Effect> {
+        Some(match *self {
+            Read(value) => Effect::Read(value),
+            Write(value) => Effect::Write(value),
+            Cas { done: None, .. } if has_returned => return None,
+            Cas {
+                from,
+                done: Some(false),
+                ..
+            } => Effect::Exclude(from),
+            Cas { from, to, .. } => Effect::Replace { from, to },
+        })
+    }
+}
 
 impl Model for CasRegister {
     type State = Value;
@@ -81,6 +100,18 @@ impl Model for CasRegister {
             Write(value) | Cas { to: value, .. } => !seen.contains(value),
             Read(_) => false,
         })
+    }
+
+    fn decide(&self, start: &Self::State, operations: &[&Operation<Self::Op>]) -> Option<Decision> {
+        register::decide(*start, &as_register(operations, CasRegisterOp::effect)?)
+    }
+
+    fn refute(
+        &self,
+        start: &Self::State,
+        operations: &[&Operation<Self::Op>],
+    ) -> Option<Refutation> {
+        pairs::refute(*start, &as_register(operations, CasRegisterOp::effect)?)
     }
 
     fn refusal(&self, state: &Value, op: &CasRegisterOp) -> String {

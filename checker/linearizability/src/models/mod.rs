@@ -20,17 +20,42 @@ pub use versioned_register::{VersionedOp, VersionedRegister};
 
 use std::collections::BTreeMap;
 
-use crate::Operation;
+use crate::methods::register::{Access as RegisterAccess, Effect};
+use crate::{Model, Operation};
 
 /// A register's content; `None` before the first write.
 pub type Value = Option<i64>;
 
-fn by_key<Op, K: Ord>(operations: &[Operation<Op>], key: impl Fn(&Op) -> K) -> Vec<Vec<usize>> {
+/// [`Model::step`] for a model that has its own `accepts` and `apply`.
+fn step_by_apply<M: Model>(model: &M, state: &M::State, op: &M::Op) -> Option<M::State> {
+    let mut next = model.accepts(state, op).then(|| state.clone())?;
+    model.apply(&mut next, op).then_some(next)
+}
+
+/// The memory of a `BTreeMap` or `BTreeSet`. A node has room for eleven entries and a header, and holds at least five.
+fn tree_bytes<Entry>(len: usize) -> usize {
+    size_of::<BTreeMap<(), ()>>() + len.div_ceil(5) * (11 * size_of::<Entry>() + 48)
+}
+
+fn by_key<'a, T, K: Ord>(operations: &'a [T], key: impl Fn(&'a T) -> K) -> Vec<Vec<usize>> {
     let mut parts: BTreeMap<K, Vec<usize>> = BTreeMap::new();
     for (i, operation) in operations.iter().enumerate() {
-        parts.entry(key(&operation.op)).or_default().push(i);
+        parts.entry(key(operation)).or_default().push(i);
     }
     parts.into_values().collect()
+}
+
+/// Views operations as those of a register. `None` if one has no such effect.
+fn as_register<Op>(
+    operations: &[&Operation<Op>],
+    effect: impl Fn(&Op, bool) -> Option<Effect>,
+) -> Option<Vec<RegisterAccess>> {
+    let mut accesses = Vec::with_capacity(operations.len());
+    for &&Operation { ref op, call, ret } in operations {
+        let effect = effect(op, ret.is_some())?;
+        accesses.push(RegisterAccess { effect, call, ret });
+    }
+    Some(accesses)
 }
 
 /// The indexes of the unknown-result operations that match a predicate.

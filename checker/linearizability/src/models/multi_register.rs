@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::Value;
+use super::{Value, tree_bytes};
 use crate::Model;
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -52,7 +52,6 @@ impl Model for MultiRegister {
     }
 
     fn bytes(&self, state: &Self::State) -> usize {
-        // A node has room for eleven entries, and is at least half full.
-        (11 + 2 * state.len()) * size_of::<(i64, Value)>()
+        tree_bytes::<(i64, Value)>(state.len())
     }
 }

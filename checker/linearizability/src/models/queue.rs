@@ -1,6 +1,7 @@
 use std::collections::{HashSet, VecDeque};
 
-use super::unknown_where;
+use super::{step_by_apply, unknown_where};
+use crate::methods::{Decision, queue};
 use crate::{Model, Operation};
 
 /// A first-in-first-out queue that starts empty.
@@ -27,16 +28,19 @@ impl Model for Queue {
     }
 
     fn step(&self, state: &VecDeque<i64>, op: &QueueOp) -> Option<VecDeque<i64>> {
+        step_by_apply(self, state, op)
+    }
+
+    fn apply(&self, state: &mut Self::State, op: &Self::Op) -> bool {
         if !self.accepts(state, op) {
-            return None;
+            return false;
         }
-        let mut next = state.clone();
         match *op {
-            Enqueue(value) => next.push_back(value),
-            Dequeue(_) | DequeueUnknown => drop(next.pop_front()),
+            Enqueue(value) => state.push_back(value),
+            Dequeue(_) | DequeueUnknown => drop(state.pop_front()),
             DequeueEmpty => {}
         }
-        Some(next)
+        true
     }
 
     fn accepts(&self, state: &VecDeque<i64>, op: &QueueOp) -> bool {
@@ -75,6 +79,14 @@ impl Model for Queue {
 
     fn bytes(&self, state: &VecDeque<i64>) -> usize {
         size_of_val(state) + state.capacity() * size_of::<i64>()
+    }
+
+    fn decide(&self, start: &Self::State, operations: &[&Operation<Self::Op>]) -> Option<Decision> {
+        if start.is_empty() {
+            queue::decide(operations)
+        } else {
+            None
+        }
     }
 
     fn refusal(&self, state: &VecDeque<i64>, op: &QueueOp) -> String {

@@ -1,6 +1,8 @@
 use std::collections::HashSet;
 
-use super::{Value, unknown_where};
+use super::{Value, as_register, unknown_where};
+use crate::methods::register::{self, Effect};
+use crate::methods::{Decision, Refutation, pairs};
 use crate::{Model, Operation};
 
 /// A register that starts empty.
@@ -11,6 +13,15 @@ pub struct Register;
 pub enum RegisterOp {
     Read(Value),
     Write(Value),
+}
+
+impl RegisterOp {
+    fn effect(self) -> Effect {
+        match self {
+            Self::Read(value) => Effect::Read(value),
+            Self::Write(value) => Effect::Write(value),
+        }
+    }
 }
 
 impl Model for Register {
@@ -45,6 +56,18 @@ impl Model for Register {
             operations,
             |op| matches!(op, RegisterOp::Write(value) if !seen.contains(value)),
         )
+    }
+
+    fn decide(&self, start: &Self::State, operations: &[&Operation<Self::Op>]) -> Option<Decision> {
+        register::decide(*start, &as_register(operations, |op, _| Some(op.effect()))?)
+    }
+
+    fn refute(
+        &self,
+        start: &Self::State,
+        operations: &[&Operation<Self::Op>],
+    ) -> Option<Refutation> {
+        pairs::refute(*start, &as_register(operations, |op, _| Some(op.effect()))?)
     }
 
     fn refusal(&self, state: &Value, op: &RegisterOp) -> String {

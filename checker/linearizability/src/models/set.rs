@@ -1,6 +1,7 @@
 use std::collections::{BTreeSet, HashSet};
 
-use super::{by_key, unknown_where};
+use super::{by_key, step_by_apply, tree_bytes, unknown_where};
+use crate::methods::{Decision, set};
 use crate::{Model, Operation};
 
 /// A set that starts empty.
@@ -29,16 +30,19 @@ impl Model for Set {
     }
 
     fn step(&self, state: &BTreeSet<i64>, op: &SetOp) -> Option<BTreeSet<i64>> {
+        step_by_apply(self, state, op)
+    }
+
+    fn apply(&self, state: &mut Self::State, op: &Self::Op) -> bool {
         if !self.accepts(state, op) {
-            return None;
+            return false;
         }
-        let mut next = state.clone();
         match op {
-            Add(element) => drop(next.insert(*element)),
-            Remove(element) => drop(next.remove(element)),
+            Add(element) => drop(state.insert(*element)),
+            Remove(element) => drop(state.remove(element)),
             Contains(..) | Read(_) => {}
         }
-        Some(next)
+        true
     }
 
     fn accepts(&self, state: &BTreeSet<i64>, op: &SetOp) -> bool {
@@ -97,14 +101,22 @@ impl Model for Set {
         if operations.iter().any(|o| matches!(o.op, Read(_))) {
             return vec![(0..operations.len()).collect()];
         }
-        by_key(operations, |op| match op {
+        by_key(operations, |operation| match &operation.op {
             Add(element) | Remove(element) | Contains(element, _) => *element,
             Read(_) => unreachable!("there are no reads"),
         })
     }
 
     fn bytes(&self, state: &BTreeSet<i64>) -> usize {
-        size_of_val(state) + state.len() * 2 * size_of::<i64>()
+        tree_bytes::<i64>(state.len())
+    }
+
+    fn decide(&self, start: &Self::State, operations: &[&Operation<Self::Op>]) -> Option<Decision> {
+        if start.is_empty() {
+            set::decide(operations)
+        } else {
+            None
+        }
     }
 
     fn refusal(&self, state: &BTreeSet<i64>, op: &SetOp) -> String {

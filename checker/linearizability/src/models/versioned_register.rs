@@ -1,5 +1,7 @@
-use super::{CasRegisterOp, Value};
-use crate::Model;
+use super::{CasRegisterOp, Value, as_register};
+use crate::methods::register::Effect;
+use crate::methods::{Refutation, pairs};
+use crate::{Model, Operation};
 
 /// A register with compare-and-set that starts empty at version 0. Each write increments the version.
 #[derive(Clone, Copy, Debug, Default)]
@@ -101,6 +103,19 @@ impl Model for VersionedRegister {
             } => made <= *version,
             _ => false,
         }
+    }
+
+    fn refute(
+        &self,
+        start: &Self::State,
+        operations: &[&Operation<Self::Op>],
+    ) -> Option<Refutation> {
+        let accesses = as_register(operations, |op, has_returned| match op {
+            // The rule ignores this effect, as it must ignore a read that matches any value.
+            Read(Some(_), None) => Some(Effect::Exclude(None)),
+            _ => op.parts().1.effect(has_returned),
+        })?;
+        pairs::refute(start.1, &accesses)
     }
 
     fn refusal(&self, (version, value): &(i64, Value), op: &VersionedOp) -> String {

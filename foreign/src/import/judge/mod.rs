@@ -1,6 +1,7 @@
 //! Checks an imported history.
 
 mod bare;
+mod counterexample;
 mod etcd;
 mod failed_writes;
 mod implied;
@@ -125,7 +126,7 @@ impl Judged {
 
 /// Checks a history with the appropriate engine. An etcd history is checked by revision order and
 /// cross-checked by zones, and its watches are checked against the known revisions. Other objects are
-/// checked by the generic engine, and registers are cross-checked by zones if possible.
+/// checked by the generic engine.
 ///
 /// A truncated history never holds. Fails if the model does not fit the history.
 pub fn judge(history: &History, options: &Options<'_>) -> Result<Judged, Error> {
@@ -146,7 +147,6 @@ pub fn judge(history: &History, options: &Options<'_>) -> Result<Judged, Error> 
         History::Registers(all) => {
             let Some(first) = options.initial else {
                 let mut judged = objects::judge(&registers(None), model, all, options);
-                objects::cross_check(all, &mut judged);
                 initial::hint(history, options, &mut judged.report);
                 return Ok(with_cut(history, judged));
             };

@@ -1,0 +1,182 @@
+//! Describes a violation of an object's history, with the lines of its file.
+
+use checker::history::words::count;
+use checker::verdict::Finding;
+
+use super::objects::object_name;
+use super::words::Describe;
+use crate::generic::{RESULTS_MAX, Refutation, Start, Survivor, Witness};
+use crate::import::Objects;
+
+const STATES_MAX: usize = 4;
+
+pub(super) fn describe_violation<M: Describe>(
+    model: &M,
+    all: &Objects<M::Op>,
+    witness: &Witness<M::State, M::Op>,
+    refutation: Option<&Refutation>,
+) -> Finding {
+    let writer = Writer::<M> { all };
+    let indexes = |has_result: bool| -> Vec<usize> {
+        let selected = witness
+            .core
+            .iter()
+            .filter(|core| core.operation.ret.is_some() == has_result);
+        selected.map(|core| core.index).collect()
+    };
+    let mut cited = indexes(true);
+    let is_initial =
+        |start: &Start<M::State>| start.state == model.initial() && start.done.is_empty();
+    let is_whole = witness.starts.iter().all(is_initial);
+
+    let mut lines = Vec::new();
+    match refutation {
+        // A reader can check its rule against the file, but not the states in which a counterexample starts.
+        Some(refutation) if refutation.cited.len() + refutation.context.len() > RESULTS_MAX => {
+            cited.clone_from(&refutation.cited);
+            lines.extend(writer.results(&cited, &[]));
+            if !refutation.context.is_empty() {
+                let others = count(refutation.context.len(), "earlier operation");
+                lines.push(format!(
+                    "The results of {others} rule out every other explanation."
+                ));
+            }
+        }
+        _ => {
+            let starts = if is_whole { &[][..] } else { &witness.starts };
+            lines.extend(writer.results(&cited, starts));
+            let mut others = indexes(false);
+            others.retain(|index| {
+                witness
+                    .starts
+                    .iter()
+                    .all(|start| !start.done.contains(index))
+            });
+            lines.extend(writer.others(&others, RESULTS_MAX.saturating_sub(cited.len())));
+            if !witness.is_minimal && refutation.is_none() {
+                lines.push(
+                    "This counterexample may not be minimal: the shrinking budget was exhausted."
+                        .into(),
+                );
+            }
+        }
+    }
+    if let Some(refutation) = refutation {
+        lines.push(refutation.describe(|value| all.values.atom(value).to_string()));
+    } else {
+        let survivors = witness.survivors.iter().take(STATES_MAX);
+        lines.extend(survivors.map(|survivor| writer.survivor(survivor)));
+        if witness.survivors.len() > STATES_MAX {
+            lines.push(format!(
+                "{} more states were possible.",
+                witness.survivors.len() - STATES_MAX
+            ));
+        }
+    }
+
+    let last = witness.operation;
+    let title = format!(
+        "no order of the operations{} explains how {} ({})",
+        object_name(all, last),
+        writer.action(last),
+        all.origins[last]
+    );
+    let mut finding = Finding::new(title, lines);
+    finding.operations = cited.into_iter().map(|index| index as u64).collect();
+    if let Some(Some(name)) = all.names.get(all.objects[last] as usize) {
+        finding.keys.push(name.to_string());
+    }
+    finding
+}
+
+struct Writer<'a, M: Describe> {
+    all: &'a Objects<M::Op>,
+}
+
+impl<M: Describe> Writer<'_, M> {
+    fn action(&self, index: usize) -> String {
+        let operation = &self.all.operations[index];
+        let what = M::describe(&operation.op, operation.ret.is_some(), &self.all.values);
+        format!("process {} {what}", self.all.origins[index].process)
+    }
+
+    fn line(&self, index: usize) -> String {
+        format!("  {}: {}", self.all.origins[index], self.action(index))
+    }
+
+    /// Lists the results that are nearest to the anomaly.
+    fn results(&self, cited: &[usize], starts: &[Start<M::State>]) -> Vec<String> {
+        let mut lines = vec![match cited.len() {
+            1 => format!("This result cannot be true of a {}:", M::OBJECT),
+            many => format!(
+                "These {many} results cannot all be true of one {}:",
+                M::OBJECT
+            ),
+        }];
+        if !starts.is_empty() {
+            lines.push("  for every order of the earlier operations, after which".into());
+            lines.extend(starts.iter().map(|start| self.start(start)));
+        }
+        let omitted = cited.len().saturating_sub(RESULTS_MAX);
+        if omitted > 0 {
+            lines.push(format!("  {}, and", count(omitted, "earlier result")));
+        }
+        lines.extend(cited[omitted..].iter().map(|index| self.line(*index)));
+        lines
+    }
+
+    fn start(&self, start: &Start<M::State>) -> String {
+        let mut line = format!("    {}", M::state(&start.state, &self.all.values));
+        let (known, unknown): (Vec<usize>, Vec<usize>) = start
+            .done
+            .iter()
+            .partition(|index| self.all.operations[**index].ret.is_some());
+        for index in known {
+            line += &format!("; {} took effect", self.line(index).trim_start());
+        }
+        if !unknown.is_empty() {
+            line += &format!(
+                "; {} without a result took effect",
+                count(unknown.len(), "operation")
+            );
+        }
+        line
+    }
+
+    /// Mentions the writes whose results do not matter, and lists them if there is room.
+    fn others(&self, others: &[usize], room: usize) -> Vec<String> {
+        const REMAINS: &str = "The contradiction remains whether or not";
+        match others.len() {
+            0 => Vec::new(),
+            many if many > room => vec![format!("{REMAINS} any other operation took effect.")],
+            few => {
+                let mut lines = vec![format!(
+                    "{REMAINS} these other operations ({few}) took effect:"
+                )];
+                lines.extend(others.iter().map(|index| self.line(*index)));
+                lines
+            }
+        }
+    }
+
+    fn survivor(&self, survivor: &Survivor<M::State>) -> String {
+        let mut attempts = Vec::new();
+        for pending in survivor.pending.iter().take(STATES_MAX) {
+            let why = match pending.refusal {
+                Some(_) => "does not fit",
+                None => "fits, but leads to a dead end",
+            };
+            let index = pending.operation;
+            attempts.push(format!(
+                "{} ({}) {why}",
+                self.action(index),
+                self.all.origins[index]
+            ));
+        }
+        let state = M::state(&survivor.state, &self.all.values);
+        format!(
+            "After all earlier operations, {state}: {}.",
+            attempts.join("; ")
+        )
+    }
+}
