@@ -105,10 +105,15 @@ pub fn html(mut history: History) -> String {
     )
 }
 
-pub(crate) fn last_to_return(finding: &Finding, operations: &[Operation]) -> Option<usize> {
+/// The cited operation at which the drawn order ends or, if no order is drawn, the last to return.
+pub(crate) fn marked_operation(finding: &Finding, operations: &[Operation]) -> Option<usize> {
     let cited = finding.operations.iter().map(|index| *index as usize);
-    let returns = cited.filter_map(|index| Some((operations.get(index)?.ret, index)));
-    returns.max().map(|(_, index)| index)
+    let ranked = cited.filter_map(|index| {
+        let Operation { placement, ret, .. } = operations.get(index)?;
+        let is_end = placement.as_ref().is_some_and(order::Placement::is_end);
+        Some((is_end, *ret, index))
+    });
+    ranked.max().map(|(.., index)| index)
 }
 
 /// A plan without clients or steps.
@@ -229,13 +234,13 @@ impl History {
         }
     }
 
-    /// The index of the [`Operation`] that fits nowhere: the last to return of those that the violation cites.
+    /// The index of the [`Operation`] that fits nowhere in the order of an object. The violation cites it last.
     pub fn impossible(&self) -> Option<usize> {
         let check = self
             .checks
             .iter()
             .find(|check| check.verdict == Verdict::Violated)?;
-        last_to_return(check.findings.first()?, &self.operations)
+        Some(*check.findings.first()?.operations.last()? as usize)
     }
 
     /// Gives each finding the time of the last [`Operation`] that it cites.

@@ -54,6 +54,19 @@ fn the_order_ends_at_the_violation_and_ignores_later_results() {
 }
 
 #[test]
+fn the_order_ends_at_a_dequeue_that_overtakes_a_later_one() {
+    let history = [
+        op(QueueOp::Enqueue(1), 0, 1),
+        op(QueueOp::Enqueue(2), 2, 3),
+        op(QueueOp::Dequeue(2), 4, 5),
+        op(QueueOp::Dequeue(1), 6, 7),
+    ];
+    let (page, table) = render("overtaken", &Queue, &history);
+    assert!(page.contains("explains Dequeue(2)"));
+    assert_eq!(table["extra"][2]["placement"]["end"], "[1, 2]");
+}
+
+#[test]
 fn each_part_has_its_own_order_and_operations_that_touch_share_no_lane() {
     let put = |key: &str| KeyValueOp::Put {
         key: key.into(),

@@ -50,7 +50,7 @@ pub(super) struct CheckArgs {
     /// Write the verdict, the counterexample and the report into the run directory.
     #[arg(long)]
     write: bool,
-    /// Print the verdict as one JSON object, or one per line for several reports of etcd's robustness tests.
+    /// Print the verdict as one JSON object, or one per line for several runs.
     #[arg(long)]
     json: bool,
     #[command(flatten)]

@@ -84,15 +84,13 @@ fn large_states_show_what_matters_to_the_operation() {
             .collect()
     };
 
-    // The counterexamples need not be minimal.
-    let budget = ["--budget-configurations", "5000"];
     let mut set = fill("add");
     let kept: Vec<_> = (0..20)
         .chain(21..40)
         .map(|element| element.to_string())
         .collect();
     set.push(("read", format!("#{{{}}}", kept.join(" "))));
-    open(browser, "set", &set, &budget);
+    open(browser, "set", &set, &[]);
     assert_eq!(
         browser.run(STATES),
         json!(["the set holds … 14 15 16 17 18 19 20 21 22 23 24 25 … (40 elements)"])
@@ -100,7 +98,7 @@ fn large_states_show_what_matters_to_the_operation() {
 
     let mut queue = fill("enqueue");
     queue.push(("dequeue", "5".to_owned()));
-    open(browser, "queue", &queue, &budget);
+    open(browser, "queue", &queue, &[]);
     assert_eq!(
         press(browser, "Last step")[1],
         "the queue holds 0 1 2 3 4 5 … 34 35 36 37 38 39 (40 elements)"

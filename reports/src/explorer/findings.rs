@@ -6,7 +6,7 @@ use harm::ClientFinding;
 
 use super::row::{Expected, Kind, Row, RowId, Severity, Tag};
 use super::watches::message_at;
-use crate::imported::last_to_return;
+use crate::imported::marked_operation;
 use crate::recorded::{CITED_MAX, Recorded};
 use crate::story::{faulty_members, first_violation, wrong_response};
 use crate::{Story, capital, clip};
@@ -71,7 +71,7 @@ fn impossible(
     if guarantee != Guarantee::Linearizable {
         return None;
     }
-    if let Some(index) = last_to_return(finding, recorded.operations()) {
+    if let Some(index) = marked_operation(finding, recorded.operations()) {
         return Some(RowId::request(index as u64));
     }
     let returns = cited.iter().map(|op| (op.ret, RowId::from(op.id)));

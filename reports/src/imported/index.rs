@@ -38,7 +38,7 @@ pub fn html(source: &str, build: &str, headline: &str, entries: &[Entry]) -> Str
     };
     document.around(&html! {
         main {
-            p.small { "gauntlet checked " (clip(source)) ": " (count(entries.len(), "report")) " of etcd's robustness tests" }
+            p.small { "gauntlet checked " (clip(source)) ": " (count(entries.len(), "run")) }
             h1 { (headline) }
             @for entry in entries {
                 @let is_violated = entry.verdict == Verdict::Violated;

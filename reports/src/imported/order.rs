@@ -36,6 +36,10 @@ struct Step {
 }
 
 impl Placement {
+    pub(super) fn is_end(&self) -> bool {
+        self.end.is_some()
+    }
+
     /// The length of the descriptions, in bytes.
     pub(crate) fn size(&self) -> usize {
         let step = self.step.as_ref();

@@ -72,7 +72,7 @@ pub fn write_history_page<M: Model>(
         );
         return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
     }
-    let mut operations = list(history, impossible);
+    let mut operations = list(history);
     let parts = model.partition(history);
     let mut part_of = vec![0; history.len()];
     if parts.len() > 1 {
@@ -118,8 +118,8 @@ fn cited<State, Op>(witness: &Witness<State, Op>) -> Vec<usize> {
 }
 
 /// Lists the operations, each in the first lane that is free at its call. Times become ranks. At equal times, calls come
-/// first, since such operations are concurrent. The return of `impossible` comes last, since the page marks the last.
-fn list<Op: Debug>(history: &[Operation<Op>], impossible: Option<usize>) -> Vec<super::Operation> {
+/// first, since such operations are concurrent.
+fn list<Op: Debug>(history: &[Operation<Op>]) -> Vec<super::Operation> {
     let mut listed = Vec::with_capacity(history.len());
     let mut events = BTreeSet::new();
     for (index, operation) in history.iter().enumerate() {
@@ -127,12 +127,7 @@ fn list<Op: Debug>(history: &[Operation<Op>], impossible: Option<usize>) -> Vec<
         events.insert((*call, Event::Call, index));
         let mut lines = format!("time {call}");
         if let Some(ret) = ret {
-            let event = if impossible == Some(index) {
-                Event::ImpossibleReturn
-            } else {
-                Event::Return
-            };
-            events.insert((*ret.max(call), event, index));
+            events.insert((*ret.max(call), Event::Return, index));
             lines += &format!(" to {ret}");
         }
         listed.push(super::Operation {
@@ -164,7 +159,6 @@ fn list<Op: Debug>(history: &[Operation<Op>], impossible: Option<usize>) -> Vec<
 enum Event {
     Call,
     Return,
-    ImpossibleReturn,
 }
 
 fn to_page<M: Model>(

@@ -6,7 +6,7 @@ use checker::verdict::{Finding, Verdict};
 use super::proof::REQUESTS_MAX;
 use super::violation::Violation;
 use super::{DatabaseEvidence, Guarantees, Proof, Request, Story, sentence};
-use crate::imported::{ANY_MEMBER, History, Operation};
+use crate::imported::{ANY_MEMBER, History, Operation, marked_operation};
 use crate::recorded::{Recorded, who};
 use crate::{capital, clip, shorten};
 
@@ -66,7 +66,7 @@ pub(crate) fn explanation<'a>(recorded: &Recorded<'a>) -> &'a [String] {
     sentence::leading(recorded.report.judgement).map_or(&[], |(_, finding)| &finding.explanation)
 }
 
-/// Of several operations, none is marked as wrong, since any of them may be.
+/// Any of several operations may be wrong. One is marked only if the order ends at it before the others have returned.
 fn prove(finding: &Finding, operations: &[Operation]) -> Option<Proof> {
     let mut requests: Vec<_> = finding
         .operations
@@ -83,6 +83,10 @@ fn prove(finding: &Finding, operations: &[Operation]) -> Option<Proof> {
         _ => format!("{count} results cannot all be true. These are the last {REQUESTS_MAX}."),
     };
     requests.drain(..count.saturating_sub(REQUESTS_MAX));
+    let marked = marked_operation(finding, operations).map(|index| index as u64);
+    for request in requests.iter_mut().rev().skip(1) {
+        request.odd = request.operation == marked;
+    }
     Some(Proof::new(lead, requests))
 }
 

@@ -120,15 +120,21 @@ impl Items<'_> {
         }
         let mut order = Vec::with_capacity(self.operations.len());
         for (period, items) in periods.iter().enumerate() {
+            // In the last period, a value has to leave only if a result names it or a later value.
+            let staying = items
+                .iter()
+                .rev()
+                .take_while(|item| period == empties.len() && !item.is_claimed());
+            let leaving = items.len() - staying.count();
             let mut left = 0;
             for (entered, item) in items.iter().enumerate() {
-                while left < entered && items[left].leaves_from < item.enters_from {
+                while left < entered.min(leaving) && items[left].leaves_from < item.enters_from {
                     order.extend(items[left].dequeue);
                     left += 1;
                 }
                 order.push(item.enqueue);
             }
-            order.extend(items[left..].iter().filter_map(|item| item.dequeue));
+            order.extend(items[left..leaving].iter().filter_map(|item| item.dequeue));
             order.extend(empties.get(period).map(|(_, number)| *number));
         }
         Ok(order)

@@ -4,12 +4,11 @@
 //! read that has it: after the call of one of its adds, and before any of them returns. Placing everything as early as
 //! that allows meets every deadline that any order can meet.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 
 use super::{Anomaly, Decision, NEVER, refuted};
 use crate::Operation;
 use crate::models::SetOp;
-use crate::tables::BuildFastHasher;
 
 /// A time, with the operation whose call or return it is.
 type Bound = (u64, usize);
@@ -52,10 +51,10 @@ struct Elements<'a> {
     operations: &'a [&'a Operation<SetOp>],
     /// By size, and then by call time.
     reads: Vec<WholeRead<'a>>,
+    /// By value.
     all: Vec<Element>,
-    positions: HashMap<i64, u32, BuildFastHasher>,
     /// Each add or query that has a result, with the position of its element.
-    mentions: Vec<(usize, u32)>,
+    mentions: Vec<(usize, usize)>,
     /// The time, level, rank and number of each operation that has been placed.
     placed: Vec<(u64, usize, Rank, usize)>,
 }
@@ -71,17 +70,21 @@ impl<'a> Elements<'a> {
             operations,
             reads: Vec::new(),
             all: Vec::new(),
-            positions: HashMap::default(),
             mentions: Vec::new(),
             placed: Vec::with_capacity(operations.len()),
         };
+        let mut by_value = Vec::new();
         for (number, operation) in operations.iter().enumerate() {
             match &operation.op {
                 SetOp::Remove(_) => return None,
                 SetOp::Read(_) | SetOp::Contains(..) if operation.ret.is_none() => {}
                 SetOp::Read(elements) => history.reads.push(WholeRead { number, elements }),
-                SetOp::Add(value) | SetOp::Contains(value, _) => history.mention(*value, number),
+                SetOp::Add(value) | SetOp::Contains(value, _) => by_value.push((*value, number)),
             }
+        }
+        by_value.sort();
+        for (value, number) in by_value {
+            history.mention(value, number);
         }
         history
             .reads
@@ -92,8 +95,15 @@ impl<'a> Elements<'a> {
         Some(history)
     }
 
+    fn position(&self, value: i64) -> Option<usize> {
+        self.all
+            .binary_search_by_key(&value, |element| element.value)
+            .ok()
+    }
+
+    /// Values must be mentioned in ascending order.
     fn mention(&mut self, value: i64, number: usize) {
-        let position = *self.positions.entry(value).or_insert_with(|| {
+        if self.all.last().is_none_or(|last| last.value != value) {
             self.all.push(Element {
                 value,
                 level: 0,
@@ -102,9 +112,9 @@ impl<'a> Elements<'a> {
                 deadline: None,
                 appears_at: NEVER,
             });
-            self.all.len() as u32 - 1
-        });
-        let element = &mut self.all[position as usize];
+        }
+        let position = self.all.len() - 1;
+        let element = &mut self.all[position];
         let operation = self.operations[number];
         if let SetOp::Add(_) = operation.op {
             lower(&mut element.first_add, (operation.call, number));
@@ -124,10 +134,10 @@ impl<'a> Elements<'a> {
         for (level, read) in self.reads.iter().enumerate() {
             let mut added = 0;
             for value in read.elements.difference(previous) {
-                let Some(position) = self.positions.get(value) else {
+                let Some(position) = self.position(*value) else {
                     return refuted(Anomaly::Unwritten, Some(*value), [read.number]);
                 };
-                self.all[*position as usize].level = level;
+                self.all[position].level = level;
                 added += 1;
             }
             if previous.len() + added != read.elements.len() {
@@ -146,7 +156,9 @@ impl<'a> Elements<'a> {
                 .ret
                 .map(|ret| (ret, other.number));
             for value in other.elements.difference(lacking.elements) {
-                let deadline = self.all[self.positions[value] as usize].deadline;
+                let deadline = self
+                    .position(*value)
+                    .and_then(|position| self.all[position].deadline);
                 if let Some((_, earlier)) = deadline
                     .into_iter()
                     .chain(other_return)
@@ -232,7 +244,7 @@ impl<'a> Elements<'a> {
     /// Adds the queries and repeated adds to the operations that have been placed.
     fn order(mut self) -> Vec<usize> {
         for (number, position) in self.mentions {
-            let element = &self.all[position as usize];
+            let element = &self.all[position];
             let call = self.operations[number].call;
             if let SetOp::Contains(_, false) = self.operations[number].op {
                 self.placed

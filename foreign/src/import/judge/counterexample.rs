@@ -82,6 +82,8 @@ pub(super) fn describe_violation<M: Describe>(
         all.origins[last]
     );
     let mut finding = Finding::new(title, lines);
+    // The page marks the last one.
+    cited.sort_by_key(|index| *index == last);
     finding.operations = cited.into_iter().map(|index| index as u64).collect();
     if let Some(Some(name)) = all.names.get(all.objects[last] as usize) {
         finding.keys.push(name.to_string());
