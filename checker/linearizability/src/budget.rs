@@ -103,6 +103,10 @@ pub(super) struct Allowance<'a> {
     stop: Option<&'a AtomicBool>,
 }
 
+pub(super) fn is_raised(stop: Option<&AtomicBool>) -> bool {
+    stop.is_some_and(|stop| stop.load(Ordering::Relaxed))
+}
+
 impl<'a> Allowance<'a> {
     pub(super) fn new(options: &Options<'a>, configurations: u64) -> Self {
         Self {
@@ -130,7 +134,7 @@ impl<'a> Allowance<'a> {
 
     /// Counts one new search state. `bytes` is the search's current memory use, including imminent growth.
     pub(super) fn charge(&mut self, bytes: usize) -> Result<(), Exhausted> {
-        if self.stop.is_some_and(|stop| stop.load(Ordering::Relaxed)) {
+        if is_raised(self.stop) {
             return Err(Exhausted::Stopped);
         }
         if bytes > self.bytes_max {

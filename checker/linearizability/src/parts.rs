@@ -1,6 +1,6 @@
 //! Checks the independent parts of a history, such as one per key: by cheap and exact methods first, and by a search last.
 
-use super::budget::Exhausted;
+use super::budget::{Exhausted, is_raised};
 use super::methods::{Decision, Refutation};
 use super::replay::{merge, replay_parts};
 use super::rounds::{PartResult, search_in_rounds};
@@ -110,9 +110,14 @@ pub(super) fn find_order<'a, M: Model>(
 
     // First the data type's exact method, and failing that, its pass that can only refute.
     let start = model.initial();
-    let mut orders = Vec::new();
+    let mut orders: Vec<Vec<usize>> = Vec::new();
     let mut open = Vec::new();
     for part in parts {
+        if is_raised(options.stop) {
+            let reached = orders.iter().map(Vec::len).sum();
+            let why = Exhausted::Stopped;
+            return Err(NoOrder::Exhausted { part, reached, why });
+        }
         match decide_or_refute(model, &start, part.iter().map(|index| &history[*index])) {
             Some(Decision::Order(order)) => {
                 orders.push(order.into_iter().map(|at| part[at]).collect())

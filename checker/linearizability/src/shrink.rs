@@ -1,9 +1,8 @@
 //! Shrinks a violation to a core: a few operations that are not linearizable by themselves.
 
 use std::collections::HashSet;
-use std::sync::atomic::Ordering;
 
-use super::budget::Allowance;
+use super::budget::{Allowance, is_raised};
 use super::machine::SearchResult;
 use super::methods::{Decision, Refutation};
 use super::parts::decide_or_refute;
@@ -245,8 +244,7 @@ impl<M: Model> Shrinker<'_, M> {
     /// Whether the history is still not linearizable, from any start state, if only the results in `kept` are checked.
     /// `None` if the budget is exhausted.
     fn is_violated(&mut self, kept: &[bool]) -> Option<bool> {
-        let stop = self.options.stop;
-        if stop.is_some_and(|stop| stop.load(Ordering::Relaxed)) {
+        if is_raised(self.options.stop) {
             self.left = 0;
         }
         if self.left == 0 {

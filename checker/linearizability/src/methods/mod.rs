@@ -92,7 +92,9 @@ impl Refutation {
             }
             Anomaly::Lost => "was lost: no operation can have removed it",
             Anomaly::Duplicated => "was duplicated: it was written only once",
-            Anomaly::ReplacedTwice => "was written once, but two operations directly followed it",
+            Anomaly::ReplacedTwice => {
+                "was present only once, but two operations directly followed it"
+            }
             Anomaly::Reordered => "was seen out of order",
             Anomaly::Skipped => {
                 "was lost or overtaken: no earlier dequeue is left to have taken it"

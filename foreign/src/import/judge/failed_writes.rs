@@ -66,8 +66,7 @@ fn describe<M: Describe<Op: Accesses>>(
     all: &Objects<M::Op>,
     finding: &Finding,
 ) -> Option<String> {
-    let cited = finding.operations.iter().map(|index| *index as usize);
-    let reader = cited.max_by_key(|index| checked.operations[*index].ret)?;
+    let reader = *finding.operations.last()? as usize;
     let mut unexplained: HashSet<_> = checked.operations[reader].op.read().into_iter().collect();
     let checked_lines: HashSet<_> = checked.origins.iter().map(|origin| origin.call).collect();
     for (index, operation) in all.operations.iter().enumerate().rev() {
