@@ -207,6 +207,23 @@ fn registers_with_compare_and_set() {
 }
 
 #[test]
+fn a_failed_comparison_does_not_wait_behind_a_later_read() {
+    let replace = |to, done| CasRegisterOp::Cas {
+        from: Some(1),
+        to: Some(to),
+        done: Some(done),
+    };
+    let history = [
+        Operation::completed(CasRegisterOp::Write(Some(1)), 2, 5),
+        Operation::completed(replace(2, true), 5, 8),
+        Operation::completed(replace(3, false), 5, 5),
+        Operation::completed(CasRegisterOp::Read(Some(1)), 6, 6),
+    ];
+    let verdict = check(&CasRegister, &history, &Options::default());
+    assert!(matches!(verdict, Verdict::Holds { .. }), "{verdict}");
+}
+
+#[test]
 fn queues() {
     let unsearched = compare(&Queue, |state, value, rng| match state.front() {
         _ if rng.random_bool(0.5) => QueueOp::Enqueue(value),

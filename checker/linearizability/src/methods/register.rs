@@ -268,8 +268,9 @@ fn fit_failed_comparisons(
     let mut held = start;
     // The comparisons that expected the current value.
     let mut waiting = Vec::new();
+    let mut now = 0;
     for next in order.into_iter().map(Some).chain([None]) {
-        let now = next.map_or(NEVER, |number| accesses[number].call);
+        now = next.map_or(NEVER, |number| accesses[number].call.max(now));
         while let Some((_, number, expected)) = failed.next_if(|(call, ..)| *call <= now) {
             if expected == held {
                 waiting.push(number);
