@@ -125,7 +125,9 @@ fn of_request(op: &Op<'_>, names: &HashMap<u64, &str>) -> Option<Effect> {
     let (member, kind) = match op.request {
         _ if op.failed_with(errors::is_no_space) => (op.member, EffectKind::RejectedForSpace),
         Request::Cluster(Update { id, .. }) if op.class != Class::Ok => {
-            (*names.get(id)?, EffectKind::RejectedUpdate)
+            // A member that has never started has no name.
+            let member = names.get(id).copied().unwrap_or(op.member);
+            (member, EffectKind::RejectedUpdate)
         }
         _ if is_denied_at_apply(op) => (op.member, EffectKind::DeniedWrite),
         _ if !may_have_acted(op) => return None,
@@ -194,7 +196,7 @@ single_effects! {
     large_write: is_anyone LargeWrite "was sent a write of 10 MiB";
     once_empty: is_anyone Emptied "was left without permanent keys";
     partitioned: is_concerned Partitioned "was partitioned";
-    rejected_update: is_anyone RejectedUpdate "had an update of its address rejected";
+    rejected_update: is_anyone RejectedUpdate "took part in a rejected update of an address";
     removed: is_faulty Removed "was removed";
     restored: is_anyone Restored "was restored from a backup";
     triggered_fault: is_concerned TriggeredFault "triggered a fault";
