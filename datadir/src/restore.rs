@@ -194,7 +194,7 @@ fn write_log(member_dir: &Path, (id, cluster_id): (u64, u64), voters: &[Peer]) -
         }
         .encode_to_vec(),
     )?;
-    wal.finish()?;
+    wal.finish_preallocated()?;
 
     let metadata = Some(SnapshotMetadata {
         voters: conf_state(),

@@ -75,6 +75,7 @@ fn files() -> Vec<(&'static str, &'static str)> {
         "keys-only",
         "reads-given-up",
         "force-new-cluster",
+        "force-new-join",
         "force-new-learner",
         "power-cycle",
         "deposed-leader",

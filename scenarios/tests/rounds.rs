@@ -47,6 +47,7 @@ fn every_scenario_has_a_plan_for_ten_minutes() {
             "compact-crash",
             "compact-resume",
             "force-new-cluster",
+            "force-new-join",
             "force-new-learner",
             "learner",
             "upgrade",

@@ -42,6 +42,7 @@ symptoms! {
     MissingPermissions "missing-permissions" "it had no permissions in memory for an existing user";
     DamagedDatabase "damaged-database" "a step had changed the content of its database";
     WrongResponse "wrong-response" "it gave a response that matches one of the bug's signatures";
+    DroppedEntry "dropped-entry" "its database had writes that a forced start cut from its WAL, so new members lack them";
 }
 
 impl DefectSymptom {

@@ -90,6 +90,12 @@ fn of_defect<'b>(
     let defect = format!("{when}, {}{entry}", symptom.meaning());
     let damage = if is_loss(symptom) {
         period_of_loss(run, effect, restart)
+    } else if symptom == DefectSymptom::DroppedEntry {
+        let joiners = joiners_from_wal(run, effect.member.as_str(), restart?);
+        if joiners.is_empty() {
+            return None;
+        }
+        with_copies(run, &joiners)
     } else {
         // The exit that left the defect is not its consequence.
         with_copies(run, &[Damage::from_time(member, at + 1)])
@@ -111,6 +117,29 @@ fn is_loss(symptom: DefectSymptom) -> bool {
         symptom,
         DefectSymptom::LostWrites | DefectSymptom::UncommittedWrites
     )
+}
+
+/// The members that were built from a WAL that `forced` cut at its `restart`. That member itself has every write, and so
+/// does one that starts from a snapshot of its database.
+fn joiners_from_wal(run: &Run<'_>, forced: &str, restart: u64) -> Vec<Damage> {
+    let starts_from_snapshot = |member: &str| {
+        let mut effects = all_effects(run).iter();
+        let received = effects.find(|effect| {
+            effect.effect == EffectKind::ReceivedSnapshot && effect.member == member
+        });
+        received.is_some_and(|received| {
+            let mut earlier = run
+                .ops
+                .iter()
+                .filter(|op| op.member == member && op.latest() < received.at);
+            earlier.all(|op| op.revision() <= Some(1))
+        })
+    };
+    every_member(run)
+        .iter()
+        .filter(|member| *member != forced && !starts_from_snapshot(member))
+        .filter_map(|member| Some(Damage::from_time(member, next_start(run, member, restart)?)))
+        .collect()
 }
 
 fn next_start(run: &Run<'_>, member: &str, after: u64) -> Option<u64> {

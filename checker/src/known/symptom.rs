@@ -119,6 +119,14 @@ pub enum DiskSymptom {
     PasswordOfOldUser,
     /// The WAL updates the peer URLs of a learner.
     UpdatedLearner,
+    /// The database has the effect of an entry that `--force-new-cluster` cut from the WAL.
+    DroppedEntry,
+    /// A repair would add a member, which may start from the leader's snapshot.
+    Joins,
+    /// The same, with auth enabled.
+    JoinsWithAuth,
+    /// A repair would restore a snapshot.
+    Restored,
 }
 
 #[cfg(test)]

@@ -340,6 +340,39 @@ fn a_single_member_that_lost_its_last_write_is_judged_again_after_its_restart() 
     }
 }
 
+#[test]
+fn a_dropped_entry_damages_only_the_members_that_are_built_from_the_wal() {
+    let symptom = DefectSymptom::DroppedEntry;
+    for (lacking, gets_snapshot, exit) in [
+        ("m3", false, Exit::Known),
+        ("m3", true, Exit::Violated),
+        ("m1", false, Exit::Violated),
+    ] {
+        let mut sim = Sim::new();
+        drop_write_on(&mut sim, &[lacking]);
+        sim.process("m1", KILLED, true);
+        let index = sim.index;
+        let revision = sim.stores["m1"].revision;
+        record(
+            &mut sim,
+            "m1",
+            EffectKind::Defect {
+                symptom,
+                entry: Some(index),
+            },
+        );
+        record(&mut sim, "m1", EffectKind::ReadFiles { index, revision });
+        sim.process("m1", ProcessEventKind::Started, true);
+        sim.process("m3", ProcessEventKind::Started, true);
+        if gets_snapshot {
+            record(&mut sim, "m3", EffectKind::ReceivedSnapshot);
+        }
+        put_through_all(&mut sim);
+        let judgement = judged_with(sim, symptom, Vec::new());
+        assert_eq!(Exit::of(judgement.exit), exit, "{}", judgement.summary);
+    }
+}
+
 fn step(sim: &mut Sim, action: &str, member: &str, phase: FaultPhase, detail: &str) {
     let at = sim.tick();
     sim.faults.push(FaultRecord::Fault {

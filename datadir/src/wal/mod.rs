@@ -3,11 +3,13 @@
 //! Source: `ReadAll` and `ValidSnapshotEntries` in etcd's `wal/wal.go`.
 
 mod cursor;
+mod dropped;
 mod frames;
 #[cfg(test)]
 mod tests;
 mod writer;
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
@@ -15,6 +17,7 @@ use api::pb::storagepb::{self, Record};
 use prost::Message as _;
 
 pub use self::cursor::{WalCursor, WalRecord};
+use self::dropped::DroppedTail;
 use self::frames::{FrameError, FrameReader};
 pub use self::writer::{WAL_FILE_BYTES, WalWriter};
 use crate::{Entry, Error};
@@ -88,7 +91,7 @@ pub enum WalEnd {
 }
 
 /// A sequence of entries that have consecutive indexes and the same term, and are stored together in one WAL file.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct EntryRun {
     first: u64,
     last: u64,
@@ -129,6 +132,9 @@ pub struct Wal {
     runs: Vec<EntryRun>,
     /// Entries before this index were superseded by a snapshot from the leader.
     first_valid: u64,
+    dropped: Vec<DroppedTail>,
+    /// Entries that are read in place of those with their indexes. Only [`Wal::with_entries`] sets any.
+    substitutes: BTreeMap<u64, Entry>,
 }
 
 impl Wal {
@@ -230,6 +236,9 @@ impl Wal {
         let runs = runs.iter().take_while(move |run| run.first <= to);
         runs.flat_map(move |run| self.read_run(run, run.last.min(to)))
             .filter(move |entry| !entry.as_ref().is_ok_and(|entry| entry.index < from))
+            .map(|entry| {
+                entry.map(|entry| self.substitutes.get(&entry.index).cloned().unwrap_or(entry))
+            })
     }
 
     pub fn entry(&self, index: u64) -> Result<Option<Entry>, Error> {
@@ -408,6 +417,7 @@ impl Wal {
         if let Some(run) = self.runs.last_mut().filter(|run| continues(run)) {
             run.last = index;
         } else {
+            self.note_dropped_tail(&entry);
             // A new leader overwrites uncommitted entries.
             self.runs
                 .truncate(self.runs.partition_point(|run| run.first < index));

@@ -102,6 +102,12 @@ impl WalWriter {
         Ok(self.length)
     }
 
+    /// Like [`Self::finish`], for a WAL that etcd will append to: the last file gets its full size.
+    pub(crate) fn finish_preallocated(mut self) -> io::Result<()> {
+        self.file.flush()?;
+        self.file.get_ref().set_len(WAL_FILE_BYTES.max(self.length))
+    }
+
     fn start_file(&mut self) -> io::Result<()> {
         self.length = 0;
         self.record(CRC, Vec::new())?;

@@ -98,6 +98,7 @@ pub(crate) fn compare(
         ));
     }
     let (mut participants, mut outsiders) = (Vec::new(), Vec::new());
+    let mut dropped = Vec::new();
     for (position, member) in members.iter().enumerate() {
         let Some(store) = &member.store else { continue };
         let source = choose_wal(member, members, cluster, found.split);
@@ -109,6 +110,13 @@ pub(crate) fn compare(
             source,
             verification: verification.transpose()?.unwrap_or_default(),
         };
+        if let Some(source) = &participant.source
+            && let Some(applied) =
+                replay::verify_with_dropped(store, source, &participant.verification)?
+            && !applied.verification.has_mismatch()
+        {
+            dropped.push((position, applied.first_dropped));
+        }
         found.replayed += usize::from(participant.verification.replay.is_some());
         if member.is_in_cluster {
             participants.push(participant);
@@ -159,6 +167,9 @@ pub(crate) fn compare(
         )?;
         keys::list(found, &participants, members.len())?;
     }
+    for (position, entry) in dropped {
+        members[position].dropped_entry = Some(entry);
+    }
     for (position, judgement) in judgements {
         record(&mut members[position], judgement);
     }
@@ -169,8 +180,15 @@ fn record(member: &mut InspectedMember, judgement: Judgement) {
     match judgement {
         Judgement::Faulty { divergence, has_rejected_write } => {
             let Divergence { entry, wrong, text, .. } = divergence;
+            member.diverges_at = Some(member.dropped_entry.unwrap_or(entry));
+            if let Some(dropped) = member.dropped_entry {
+                let text = format!(
+                    "its database has the writes that --force-new-cluster cut from the WAL at entry {dropped}. Members that are built from that WAL lack them"
+                );
+                member.find(FindingKind::DataDiffers, text, "");
+                return;
+            }
             member.has_rejected_write = has_rejected_write;
-            member.diverges_at = Some(entry);
             member.report.wrong.get_or_insert(wrong);
             if member.find(FindingKind::DataDiffers, text, "").may_outlive_its_wal() {
                 member.right_data(Answer::Unknown).note(

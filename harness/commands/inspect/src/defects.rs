@@ -7,7 +7,7 @@
 use std::path::Path;
 
 use checker::history::{DefectSymptom, EffectKind};
-use datadir::{Database, Error, Member, Wal};
+use datadir::{Database, Entry, Error, Member, Wal};
 
 use crate::member::parse_branch;
 use crate::replay::{self, ReplaySource, Verification};
@@ -35,6 +35,11 @@ pub fn find_defects(data_dir: &Path, is_forced: bool) -> Result<Vec<EffectKind>,
         return Ok(effects);
     }
 
+    if is_forced {
+        effects.extend(dropped_entry(&member, &wal)?);
+    }
+
+    // Even if a forced start cuts the applied entries from the WAL, the database keeps their writes.
     let committed = wal.commit.clamp(applied, wal.last());
     let source = ReplaySource {
         wal: &wal,
@@ -42,7 +47,11 @@ pub fn find_defects(data_dir: &Path, is_forced: bool) -> Result<Vec<EffectKind>,
         is_3_7: parse_branch(&member.meta.cluster_version) >= Some((3, 7)),
         has_one_voter: member.voters()? <= 1,
     };
-    let verification = replay::verify(&member, &source)?;
+    let plain = replay::verify(&member, &source)?;
+    let (wal, verification) = match replay::verify_with_dropped(&member, &source, &plain)? {
+        Some(applied) => (applied.wal, applied.verification),
+        None => (wal, plain),
+    };
     let Some(replay) = &verification.replay else {
         return Ok(effects);
     };
@@ -60,13 +69,31 @@ pub fn find_defects(data_dir: &Path, is_forced: bool) -> Result<Vec<EffectKind>,
             break;
         }
     }
-    let revision = replay.revision_after(index);
+    let mut revision = replay.revision_after(index);
+    if replay.mismatch.is_some_and(|entry| entry < applied) {
+        // A database that got ahead of its WAL earlier stays ahead.
+        revision += (member.revision()? - replay.revision_after(applied)).max(0);
+    }
     effects.push(EffectKind::ReadFiles { index, revision });
     Ok(effects)
 }
 
 fn defect(symptom: DefectSymptom, entry: Option<u64>) -> EffectKind {
     EffectKind::Defect { symptom, entry }
+}
+
+/// Finds a write after the WAL's commit index that the database already has.
+fn dropped_entry(member: &Member, wal: &Wal) -> Result<Option<EffectKind>, Error> {
+    for entry in wal.entries(wal.commit.saturating_add(1)..=wal.last()) {
+        let entry = entry?;
+        // etcd 3.4, which stores no term, saves leases and compactions without advancing the consistent index.
+        let is_applied = entry.index <= member.meta.consistent_index
+            || member.meta.term == 0 && lacks_effect(member, &entry)? == Some(false);
+        if is_applied && replay::may_change_data(&entry) {
+            return Ok(Some(defect(DefectSymptom::DroppedEntry, Some(entry.index))));
+        }
+    }
+    Ok(None)
 }
 
 /// The states of a database that agree with the WAL, but that some releases load wrongly.
@@ -106,25 +133,27 @@ fn index_defect(
             return Ok(is_harmful.then(|| defect(DefectSymptom::AppliedTwice, Some(applied + 1))));
         }
         Some(_) => revision < expected,
-        None => !replay.is_rejected(applied) && lacks_entry_without_revision(member, wal)?,
+        None => match wal.entry(applied)? {
+            Some(entry) => {
+                !replay.is_rejected(applied) && lacks_effect(member, &entry)? == Some(true)
+            }
+            None => false,
+        },
     };
     Ok(is_lost.then(|| defect(DefectSymptom::LostEntry, Some(applied))))
 }
 
-/// Whether the entry at the consistent index is a grant, a revocation or a compaction that the database lacks.
-fn lacks_entry_without_revision(member: &Member, wal: &Wal) -> Result<bool, Error> {
-    let entry = wal.entry(member.meta.consistent_index)?;
-    let Some(request) = entry.and_then(|entry| entry.request()) else {
-        return Ok(false);
-    };
+/// Whether the database lacks the effect of a grant, a revocation or a compaction. `None` for any other entry.
+fn lacks_effect(member: &Member, entry: &Entry) -> Result<Option<bool>, Error> {
+    let request = entry.request().unwrap_or_default();
     Ok(if let Some(grant) = request.lease_grant {
-        !member.leases()?.contains(&grant.id)
+        Some(!member.leases()?.contains(&grant.id))
     } else if let Some(revoke) = request.lease_revoke {
-        member.leases()?.contains(&revoke.id)
+        Some(member.leases()?.contains(&revoke.id))
     } else if let Some(compaction) = request.compaction {
-        (member.meta.compacted() + 1..=member.revision()?).contains(&compaction.revision)
+        Some((member.meta.compacted() + 1..=member.revision()?).contains(&compaction.revision))
     } else {
-        false
+        None
     })
 }
 

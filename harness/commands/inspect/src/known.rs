@@ -50,6 +50,11 @@ pub(crate) fn name(found: &mut Inspection, members: &[InspectedMember], release:
     let is_hidden = !found.split && matches!(wrong, Some(Wrong::Behind { .. }));
     let first_symptoms = if found.split {
         vec![DiskSymptom::SplitWal]
+    } else if defects
+        .first()
+        .is_some_and(|(member, _)| member.dropped_entry.is_some())
+    {
+        vec![DiskSymptom::DroppedEntry]
     } else if is_hidden {
         hidden_symptoms(members)
     } else {

@@ -59,6 +59,8 @@ pub(crate) struct InspectedMember {
     pub(crate) diverges_at: Option<u64>,
     /// Whether that difference is the write of a request that the replay rejects.
     pub(crate) has_rejected_write: bool,
+    /// The first entry that `--force-new-cluster` cut from the WAL, if such entries explain the whole difference.
+    pub(crate) dropped_entry: Option<u64>,
     /// How the member differs from a majority. Whether that is a finding depends on who has more of the data.
     pub(crate) outvoted: Option<(FindingKind, String)>,
     /// Reasons why the member's files allow no verdict, one sentence each. `unchecked` lists the checks that were
@@ -129,6 +131,7 @@ impl InspectedMember {
             agreements: BTreeSet::new(),
             diverges_at: None,
             has_rejected_write: false,
+            dropped_entry: None,
             outvoted: None,
             doubts: Vec::new(),
             unchecked: Vec::new(),
@@ -202,7 +205,7 @@ impl InspectedMember {
             }
             _ => false,
         };
-        has_more && self.wal.as_ref().is_some_and(Wal::is_forced)
+        self.dropped_entry.is_some() || has_more && self.wal.as_ref().is_some_and(Wal::is_forced)
     }
 
     /// Whether the WAL starts at a restore from a backup.

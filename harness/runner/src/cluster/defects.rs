@@ -64,8 +64,9 @@ impl DefectSearch {
     }
 
     fn needs_files(&self, is_forced: bool) -> bool {
+        use DefectSymptom::{DroppedEntry, UncommittedWrites};
         let mut symptoms = self.symptoms.iter();
-        symptoms.any(|symptom| is_forced || *symptom != DefectSymptom::UncommittedWrites)
+        symptoms.any(|symptom| is_forced || !matches!(symptom, UncommittedWrites | DroppedEntry))
     }
 }
 
@@ -210,8 +211,12 @@ impl Cluster {
                     if !symptoms.contains(symptom) {
                         continue;
                     }
-                    let mut defective = defective.lock().unwrap_or_else(PoisonError::into_inner);
-                    defective.push(exit.member.clone());
+                    // A dropped entry is missing only from the members that join later.
+                    if *symptom != DefectSymptom::DroppedEntry {
+                        let mut defective =
+                            defective.lock().unwrap_or_else(PoisonError::into_inner);
+                        defective.push(exit.member.clone());
+                    }
                 }
                 let effect = Effect::new(exit.at, &exit.member, effect);
                 recorder.observe(ObservationRecord::Effect(effect)).await?;

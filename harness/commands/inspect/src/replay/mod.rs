@@ -7,6 +7,7 @@
 
 mod admission;
 mod contents;
+mod dropped;
 mod explain;
 mod old_keys;
 mod overwritten;
@@ -22,6 +23,7 @@ use reports::inspection::Wrong;
 use self::admission::{StoredAdmission, TrackedAdmission};
 pub(crate) use self::contents::{abbreviate, digest, key_digest, load_store};
 use self::contents::{put_digest, stored_revisions};
+pub(crate) use self::dropped::verify_with_dropped;
 pub(crate) use self::explain::Divergence;
 pub(crate) use self::overwritten::overwritten_keys;
 use self::requests::abbreviated_request;

@@ -1,6 +1,8 @@
 //! The defects in the files of one stopped member.
 
-use checker::history::DefectSymptom::{AppliedTwice, LostEntry, StaleDatabase, UncommittedWrites};
+use checker::history::DefectSymptom::{
+    AppliedTwice, DroppedEntry, LostEntry, StaleDatabase, UncommittedWrites,
+};
 use checker::history::{DefectSymptom, EffectKind};
 
 use super::{Files, HEALTHY, write_members};
@@ -74,4 +76,19 @@ fn uncommitted_writes_are_a_defect_only_before_a_forced_start() {
     };
     assert_eq!(defects(files, false), []);
     assert_eq!(defects(files, true), [(UncommittedWrites, Some(28))]);
+}
+
+#[test]
+fn a_forced_start_can_drop_applied_and_unapplied_writes_at_once() {
+    let files = Files {
+        writes: 29,
+        applied: 29,
+        uncommitted: 3,
+        ..HEALTHY
+    };
+    assert_eq!(defects(files, false), []);
+    assert_eq!(
+        defects(files, true),
+        [(DroppedEntry, Some(28)), (UncommittedWrites, Some(30))]
+    );
 }

@@ -15,6 +15,7 @@ use reports::inspection::{AdviceKind, Answer, FindingKind, Inspection, Verdict, 
 use crate::{Options, inspect, inspect_with};
 
 mod defects;
+mod forced;
 mod known;
 mod lag;
 mod membership;

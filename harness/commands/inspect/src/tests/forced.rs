@@ -1,0 +1,81 @@
+//! A member from whose WAL `--force-new-cluster` has cut applied entries.
+
+use checker::history::{DefectSymptom, EffectKind};
+
+use super::*;
+
+const OLD: Files = Files {
+    version: "3.5.0",
+    ..HEALTHY
+};
+
+/// Writes a member whose entries 10 and 20 were overwritten by forced starts.
+fn write_forced(dir: &Path, files: Files) -> Vec<PathBuf> {
+    const ENTRY_RECORD: i64 = 2;
+    let paths = write_members(dir, &[files]);
+    let wal_dir = paths[0].join("member/wal");
+    fs::remove_dir_all(&wal_dir).unwrap();
+    let mut wal = WalWriter::create(&wal_dir, 0xa1, files.cluster_id, 0).unwrap();
+    wal.snapshot(0, 0).unwrap();
+    for index in 1..=30 {
+        let request = InternalRequest {
+            put: Some(put(index)),
+            ..Default::default()
+        };
+        wal.request(2, index, request).unwrap();
+        if [10, 20].contains(&index) {
+            // The protobuf encoding of a removal of member 9, without a request ID.
+            let data = vec![0x10, 1, 0x18, 9];
+            let removal = api::pb::storagepb::Entry {
+                r#type: 1,
+                term: 2,
+                index,
+                data,
+            };
+            wal.record(ENTRY_RECORD, removal.encode_to_vec()).unwrap();
+        }
+    }
+    wal.commit(2, 30).unwrap();
+    wal.finish().unwrap();
+    paths
+}
+
+#[test]
+fn the_bug_is_named_only_if_dropped_entries_explain_the_database() {
+    for (lost, compacted, is_named) in [
+        (None, 0, true),
+        (None, 25, true),
+        (Some(20), 25, true),
+        (Some(5), 0, false),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let paths = write_forced(
+            dir.path(),
+            Files {
+                lost,
+                compacted,
+                ..OLD
+            },
+        );
+        let found = releases::inspect_on(&paths, Some("3.5.16"));
+        let name = found.bug.as_ref().map(|bug| bug.name.as_str());
+        assert_eq!(name == Some("etcd PR 20071"), is_named, "{found:?}");
+    }
+}
+
+#[test]
+fn a_later_defect_is_still_found() {
+    let dir = tempfile::tempdir().unwrap();
+    let paths = write_forced(dir.path(), Files { applied: 25, ..OLD });
+    let expected = [
+        EffectKind::Defect {
+            symptom: DefectSymptom::AppliedTwice,
+            entry: Some(26),
+        },
+        EffectKind::ReadFiles {
+            index: 30,
+            revision: 31,
+        },
+    ];
+    assert_eq!(crate::find_defects(&paths[0], false).unwrap(), expected);
+}
