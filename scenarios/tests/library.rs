@@ -229,7 +229,7 @@ fn auth_stale_permissions_follows_the_recipe() {
 #[test]
 fn expected_verdicts_match_the_measurements_on_each_release() {
     let in_3_4_23 = "auth-trespass auth-txn-read compact-crash compact-resume defrag-snapshot force-new-cluster \
-                     kubernetes quota space-trespass watch-progress watch-slow watch-snapshot watch-starved \
+                     force-new-join kubernetes quota space-trespass watch-progress watch-slow watch-snapshot watch-starved \
                      watch-tombstone";
     let in_early_3_5 = format!(
         "{in_3_4_23} corrupt-compacted auth-member-add auth-stale-permissions defrag-crash rolling-restore"
@@ -246,7 +246,7 @@ fn expected_verdicts_match_the_measurements_on_each_release() {
         (
             "3.5.16",
             "auth-trespass auth-txn-read quota compact-resume compact-rewrite corrupt-alarm defrag-snapshot flipped-bit \
-             force-new-cluster space-trespass watch-snapshot",
+             force-new-cluster force-new-join space-trespass watch-snapshot",
         ),
         (
             "3.5.37",
@@ -255,7 +255,7 @@ fn expected_verdicts_match_the_measurements_on_each_release() {
         (
             "3.6.0-rc.1",
             "auth-trespass auth-txn-read quota compact-rewrite corrupt-alarm defrag-snapshot flipped-bit force-new-cluster \
-             watch-snapshot upgrade-log",
+             force-new-join watch-snapshot upgrade-log",
         ),
         (
             "3.6.17",

@@ -607,6 +607,37 @@ fn note_lag(member: &mut InspectedMember, committed: &BTreeMap<usize, u64>) {
     }
 }
 
+/// Warns if a quorum lacks an entry that another member knows to be committed. Raft rules that out at any one time, so either
+/// their disks were rolled back, or they were copied earlier. The files cannot show which.
+pub(crate) fn describe_lagging_quorum(
+    members: &[InspectedMember],
+    cluster: &Cluster,
+) -> Option<String> {
+    let logged = || {
+        members
+            .iter()
+            .filter(|member| member.is_in_cluster && member.wal.is_some())
+    };
+    let newest = logged().max_by_key(|member| (member.highest_commit(), Reverse(member.name())))?;
+    let entry = newest.highest_commit();
+    let lacks_entry = |member: &InspectedMember| {
+        let mut copies = logged().filter(|copy| copy.id == member.id);
+        member.wal.is_some()
+            && member.may_be_running()
+            && member.shares_log_with(newest)
+            && copies.all(|copy| copy.progress().1.max(copy.highest_commit()) < entry)
+    };
+    if cluster.count_voters(members, lacks_entry) < cluster.quorum() {
+        return None;
+    }
+    let lacking = logged().filter(|member| lacks_entry(member));
+    let name = newest.name();
+    Some(format!(
+        "Warning: a majority ({}) lacks the committed entry {entry}, which {name} has. That is harmless if their files were copied earlier. Otherwise they were rolled back, and lose acknowledged writes if they start: keep them stopped, and inspect only {name}, with --repair-from.",
+        and(lacking.map(InspectedMember::name))
+    ))
+}
+
 /// If the inspected members are not a quorum, finds the best member to rebuild the cluster from.
 pub(crate) fn recovery_candidate(members: &[InspectedMember], coverage: &Coverage) -> Option<Left> {
     let can_start = |member: &&InspectedMember| {

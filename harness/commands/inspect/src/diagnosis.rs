@@ -9,7 +9,7 @@ use tracing::debug;
 
 use crate::files::MemberPath;
 use crate::member::{InspectedMember, describe_error};
-use crate::{advice, cluster, compare, known, names, startup};
+use crate::{advice, cluster, compare, known, names, ownership, startup};
 
 #[derive(Clone, Debug, Default)]
 pub struct Options {
@@ -44,6 +44,7 @@ pub(crate) fn diagnose_members(
     for member in &mut members {
         debug!(member = member.report.name, "checking a member's files");
         startup::check(member, release, branch)?;
+        ownership::check(member);
         if let Some(store) = member.store.as_ref().filter(|_| options.hashes) {
             member.report.hash = store.hash()?;
         }
@@ -56,6 +57,10 @@ pub(crate) fn diagnose_members(
     let unchecked = std::mem::take(&mut found.coverage.unchecked);
     found.coverage = cluster::check_quorum(&mut members, &cluster, &mut found.missing);
     found.coverage.unchecked = unchecked;
+
+    found
+        .missing
+        .extend(cluster::describe_lagging_quorum(&members, &cluster));
 
     found.advice = advice::advise(&mut members, &cluster, release, keep)?;
     if found.advice.is_empty() || differs {

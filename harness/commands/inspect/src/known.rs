@@ -111,7 +111,7 @@ fn defect_of(member: &InspectedMember) -> Option<Wrong> {
 /// A known bug, with its range of releases that is nearest to the inspected one.
 type Candidate = (&'static bugs::Bug, &'static Range);
 
-fn bugs_with(symptoms: &[DiskSymptom], target: Target<'_>) -> Vec<Candidate> {
+pub(crate) fn bugs_with(symptoms: &[DiskSymptom], target: Target<'_>) -> Vec<Candidate> {
     bugs::record()
         .iter()
         .filter(|bug| symptoms.iter().any(|symptom| bug.on_disk.contains(symptom)))

@@ -25,6 +25,7 @@ mod member;
 #[cfg(test)]
 mod oracle;
 mod overview;
+mod ownership;
 mod release;
 mod replay;
 mod rights;

@@ -43,6 +43,8 @@ pub(crate) struct InspectedMember {
     pub(crate) is_stuck_learner: bool,
     /// Whether the database's member list is out of date in a way that the release cannot work with.
     pub(crate) has_stale_members: bool,
+    /// The ID of the user that etcd runs as, if that user cannot open one of the member's files.
+    pub(crate) locked_out_user: Option<u32>,
     /// The number of bytes after a backup's correct checksum.
     pub(crate) extra_bytes: u64,
     /// The member's last known record in a member list, even if it has been removed since.
@@ -122,6 +124,7 @@ impl InspectedMember {
             membership: Membership::default(),
             is_stuck_learner: false,
             has_stale_members: false,
+            locked_out_user: None,
             extra_bytes: 0,
             former_peer: None,
             is_in_cluster: true,

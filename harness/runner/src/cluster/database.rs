@@ -235,6 +235,8 @@ mod tests {
         assert_eq!(rows(&restored, "unknown"), [b"kept"]);
         let wal = datadir::Wal::open(&member.join("wal")).unwrap();
         assert!(wal.is_restored() && (wal.member_id, wal.commit) == (7, 2));
+        let wal_bytes = wal.files[0].path.metadata().unwrap().len();
+        assert_eq!(wal_bytes, datadir::WAL_FILE_BYTES);
         let snap = datadir::SnapFile::open(&datadir::snap_files(&member.join("snap"))[0]).unwrap();
         assert!(snap.membership.peers.keys().eq(&[7, 8]));
     }

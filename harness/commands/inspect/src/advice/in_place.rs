@@ -47,6 +47,7 @@ pub(super) fn before_recovery(members: &[InspectedMember], keeps_cluster: bool) 
     let rebuilt = having(FindingKind::DatabaseRebuilt)
         .filter(|member| keeps_cluster && !needs_new_data(member));
     let mut procedures = Vec::from_iter(change_release(members));
+    procedures.extend(sorted.iter().copied().filter_map(grant_access));
     procedures.extend(having(FindingKind::ProxyDir).map(move_proxy_dir));
     procedures.extend(rebuilt.map(start_member));
     procedures
@@ -204,6 +205,21 @@ fn start_member(member: &InspectedMember) -> Advice {
         format!("Let {} rebuild its database", member.name()),
         steps,
     )
+}
+
+fn grant_access(member: &InspectedMember) -> Option<Advice> {
+    let user = member.locked_out_user?;
+    let dirs = std::iter::once(member.data_dir().join("member")).chain(member.own_wal_dir());
+    let dirs = dirs
+        .map(|dir| quoted_path(&dir))
+        .collect::<Vec<_>>()
+        .join(" ");
+    let steps = vec![command(
+        "As root, give the files to the user that etcd runs as. If you inspected a copy, use the original's path:",
+        format!("chown -R {user} {dirs} && chmod -R u+rwX {dirs}"),
+    )];
+    let title = format!("Let {} open its files", member.name());
+    Some(advice(AdviceKind::StartMember, title, steps))
 }
 
 fn move_proxy_dir(member: &InspectedMember) -> Advice {

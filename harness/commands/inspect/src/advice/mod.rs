@@ -2,7 +2,7 @@
 //!
 //! If members need new data, [`sources`] works out what each input recovers, [`decision`] chooses the source that
 //! contains the others, [`losses`] states what is lost, and [`procedures`] writes the commands. [`in_place`] has the
-//! repairs that discard nothing.
+//! repairs that discard nothing. [`upgrade`] keeps a repair from triggering a known bug.
 
 mod decision;
 mod in_place;
@@ -12,6 +12,7 @@ mod roster;
 mod sources;
 mod steps;
 mod tools;
+mod upgrade;
 
 use checker::history::words::and;
 use datadir::{Error, Peer};
@@ -58,7 +59,7 @@ pub(crate) fn advise(
     keep: Option<&str>,
 ) -> Result<Vec<Advice>, Error> {
     let Recovery {
-        procedures,
+        mut procedures,
         peers,
         rulings,
     } = plan_recovery(members, cluster, release, keep)?;
@@ -77,6 +78,12 @@ pub(crate) fn advise(
     let first = procedures.first().map(|procedure| procedure.kind);
     if first == Some(AdviceKind::KeepAll) {
         return Ok(procedures);
+    }
+    if first.is_some()
+        && let Some(step) =
+            upgrade::upgrade_step(&procedures, members, Tools::of(members, release).target())
+    {
+        procedures[0].steps.insert(0, step);
     }
     let keeps_cluster = first.is_none_or(|kind| kind == AdviceKind::ReplaceMember);
     let before = in_place::before_recovery(members, keeps_cluster);

@@ -60,10 +60,13 @@ impl Tools {
         }
     }
 
+    pub(super) fn target(&self) -> Target<'_> {
+        Target::new(self.release.as_ref(), self.branch)
+    }
+
     /// Whether the cluster's release may have a known bug with this symptom.
     pub(super) fn may_have_bug(&self, symptom: DiskSymptom) -> bool {
-        let target = Target::new(self.release.as_ref(), self.branch);
-        bugs_with(symptom).any(|bug| target.range_of(bug).is_some())
+        bugs_with(symptom).any(|bug| self.target().range_of(bug).is_some())
     }
 
     /// The tool that works on the files of a stopped member.

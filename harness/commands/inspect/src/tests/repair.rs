@@ -218,3 +218,64 @@ fn a_quorum_that_started_over_is_not_taken_for_laggards() {
         "{found:?}"
     );
 }
+
+#[test]
+fn a_majority_that_lacks_a_committed_entry_gets_a_warning() {
+    let uncommitted = Files {
+        logged: 30,
+        uncommitted: 10,
+        ..LAGGING
+    };
+    for (members, warns) in [
+        ([HEALTHY, LAGGING, LAGGING], true),
+        ([HEALTHY, HEALTHY, LAGGING], false),
+        ([HEALTHY, uncommitted, LAGGING], false),
+        ([uncommitted, LAGGING, LAGGING], false),
+    ] {
+        let found = diagnose(&members);
+        let warning = "a majority (m2 and m3) lacks the committed entry 30, which m1 has";
+        assert_eq!(found.missing.concat().contains(warning), warns, "{found:?}");
+        assert_eq!(found.verdict, Verdict::Same);
+    }
+}
+
+#[test]
+fn a_repair_that_would_trigger_a_bug_starts_with_the_upgrade() {
+    let auth: RawRow = ("auth", "authEnabled".into(), vec![1]);
+    // The protobuf encoding of ID -1 and a TTL of 60 s.
+    let lease = [&[0x08][..], &[0xff; 9], &[1, 0x10, 60]].concat();
+    let lease: RawRow = ("lease", vec![0xff; 8], lease);
+    for (row, release, upgrade) in [
+        (Some(&auth), Some("3.5.5"), Some("3.5.6")),
+        // 3.5.5 fixes #13205, but has #14571.
+        (Some(&auth), Some("3.5.4"), Some("3.5.6")),
+        (Some(&auth), None, Some("3.4.22")),
+        (Some(&auth), Some("3.5.6"), None),
+        (Some(&lease), Some("3.4.19"), Some("3.4.20")),
+        (None, Some("3.5.1"), Some("3.5.3")),
+        (None, Some("3.5.5"), None),
+        (None, None, None),
+    ] {
+        let member = |id: u64| -> RawRow {
+            let record =
+                format!(r#"{{"id":{id},"name":"m{id}","peerURLs":["http://h{id}:2380"]}}"#);
+            ("members", id.to_string().into(), record.into())
+        };
+        let files = RawFiles {
+            version: "3.4.0",
+            rows: (1..=3).map(member).chain(row.cloned()).collect(),
+            ..RawFiles::default()
+        };
+        let dir = tempfile::tempdir().unwrap();
+        let paths = [1, 2, 3].map(|id| files.write(dir.path(), id));
+        fs::remove_dir_all(paths[2].join("member")).unwrap();
+        let found = releases::inspect_on(&paths, release);
+        let first = &found.advice[0].steps[0].text;
+        let rest = first.strip_prefix("Upgrade all members to etcd ");
+        assert_eq!(
+            rest.and_then(|rest| rest.split(' ').next()),
+            upgrade,
+            "{found:?}"
+        );
+    }
+}
