@@ -147,7 +147,8 @@ impl std::ops::AddAssign for Tally {
     fn add_assign(&mut self, other: Self) {
         self.done += other.done;
         self.failed += other.failed;
-        self.rounds += other.rounds;
+        // The steps of the earlier phases belong to the first round.
+        self.rounds = self.rounds.max(other.rounds);
     }
 }
 
@@ -220,4 +221,21 @@ fn last_join(plan: &Plan) -> Option<usize> {
             }
         })
         .max()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Tally;
+
+    #[test]
+    fn steps_in_two_phases_are_one_round() {
+        let phase = Tally {
+            done: 2,
+            failed: 0,
+            rounds: 1,
+        };
+        let mut run = phase;
+        run += phase;
+        assert_eq!(run, Tally { done: 4, ..phase });
+    }
 }

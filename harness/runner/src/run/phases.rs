@@ -124,7 +124,7 @@ async fn set_up(
         steps.any(|step| step.phase != StepPhase::Traffic && !step.action.about().quiet);
     match prepared {
         Ok((mut faults, ())) => {
-            faults += Tally { rounds: 0, ..early };
+            faults += early;
             Ok(faults)
         }
         Err(error) if has_fault && error.is::<setup::Unresponsive>() => {
