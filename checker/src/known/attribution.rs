@@ -90,7 +90,7 @@ impl KnownBug {
     }
 
     /// The signatures of the findings that identify the bug.
-    fn signatures(&self) -> impl Iterator<Item = &Signature> {
+    pub(super) fn signatures(&self) -> impl Iterator<Item = &Signature> {
         self.shows
             .iter()
             .filter(|signature| !signature.is_consequence && signature.defect_symptom().is_none())

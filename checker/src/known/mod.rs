@@ -21,6 +21,8 @@ mod context;
 pub(crate) mod defects;
 mod excuse;
 mod failure;
+#[doc(hidden)]
+pub mod fixed;
 mod likeness;
 mod loss;
 mod members;

@@ -87,6 +87,37 @@ fn the_scenario_of_a_divergence_bug_does_not_explain_a_hash_defect() {
 }
 
 #[test]
+fn a_fixed_bug_that_is_back_is_named_and_stays_new() {
+    for (run, version, bug) in [
+        (
+            "3.6.17/auth-txn-read",
+            "3.8.0-alpha.0",
+            Some("#18667, fixed in 3.7.0"),
+        ),
+        (
+            "3.5.5/defrag-crash-of-two",
+            "3.7.4",
+            Some("#14685, fixed in 3.5.6"),
+        ),
+        (
+            "3.5.1/compact-crash",
+            "3.4.40",
+            Some("#17780, fixed in 3.4.32"),
+        ),
+        ("3.6.17/skipped-put", "3.7.4", None),
+    ] {
+        let dir = tempfile::tempdir().expect("a directory");
+        unpack(&Path::new(RUNS).join(format!("{run}.tar.gz")), dir.path());
+        relabel(dir.path(), version);
+        let (judgement, story) = harness::judging::judge(dir.path()).expect("a run");
+        assert_eq!(judgement.exit, 1, "{run}");
+        let named = story.fix.strip_prefix("This matches ");
+        let named = named.and_then(|rest| rest.strip_suffix(". The build may lack the fix."));
+        assert_eq!(named, bug, "{run}: {}", story.fix);
+    }
+}
+
+#[test]
 fn a_custom_build_has_the_open_bugs_of_its_version() {
     let dir = tempfile::tempdir().expect("a directory");
     unpack(

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use checker::history::words::{and, count, printable, range, verb};
 use checker::history::{self, AuthRequest, ObservationRecord, ProcessEvent};
+use checker::known::{Frequency, KnownBug, fixed};
 use checker::verdict::{CheckReport, Exit, Finding, FindingKind, Guarantee, Judgement, Verdict};
 use scenarios::bugs;
 
@@ -287,10 +288,11 @@ pub(super) fn fix(report: &Report<'_>) -> (String, Vec<Bug>) {
         .map(|known| bug(report, &known.issue));
     let known: Vec<_> = known.filter(|bug| Some(bug) != planted.as_ref()).collect();
     let explained = judgement.new == 0 || !known.is_empty();
+    let fixed = matching_fixed_bugs(report, judgement);
     let possible = judgement
         .possible
         .iter()
-        .filter(|_| !explained && planted.is_none());
+        .filter(|_| !explained && planted.is_none() && fixed.is_empty());
     let possible: Vec<_> = possible.map(|name| bug(report, name)).collect();
 
     let mut text = Vec::new();
@@ -309,7 +311,7 @@ pub(super) fn fix(report: &Report<'_>) -> (String, Vec<Bug>) {
             let some = list(some, "; ");
             text.push(format!(
                 "{} Other violations in this run are known: {some}.",
-                describe_new(report, judgement)
+                describe_new(report, judgement, &fixed)
             ));
         }
         [only] => text.push(format!("A known bug, {}: {}.", only.fixed(), only.name)),
@@ -323,7 +325,7 @@ pub(super) fn fix(report: &Report<'_>) -> (String, Vec<Bug>) {
     }
     match possible.as_slice() {
         _ if explained || planted.is_some() => {}
-        [] => text.push(describe_new(report, judgement)),
+        [] => text.push(describe_new(report, judgement, &fixed)),
         some => {
             text.extend(describe_resemblance(judgement));
             let bugs = verb(some.len(), "bug", "bugs");
@@ -346,8 +348,58 @@ pub(super) fn fix(report: &Report<'_>) -> (String, Vec<Bug>) {
     if !report.plan.is_hunt() && focus::chosen(judgement).is_none() {
         text.extend(describe_doubt(judgement));
     }
-    let named = planted.into_iter().chain(known).chain(possible);
+    let named = planted
+        .into_iter()
+        .chain(known)
+        .chain(possible)
+        .chain(fixed);
     (text.join(" "), named.collect())
+}
+
+/// The bugs that the tested store should no longer have, and whose evidence the headline's new violation has.
+fn matching_fixed_bugs(report: &Report<'_>, judgement: &Judgement) -> Vec<Bug> {
+    let Some((check, finding)) = leading(judgement) else {
+        return Vec::new();
+    };
+    if judgement.new == 0 || finding.issue.is_some() || report.plan.planted.is_some() {
+        return Vec::new();
+    }
+    let listed = bugs::of(report.plan);
+    let candidates: Vec<_> = bugs::record()
+        .iter()
+        .filter(|bug| listed.iter().all(|(other, _)| other.id != bug.id))
+        .filter_map(|bug| {
+            let state = bug.fix_in(report.plan.tested_store())?.to_string();
+            let mut bug = bug.clone();
+            // Such a defect belongs to the release's own bug.
+            bug.defect.take_if(|defect| {
+                let mut others = listed.iter().filter_map(|(other, _)| other.defect.as_ref());
+                others.any(|other| other.symptom == defect.symptom)
+            });
+            Some(KnownBug {
+                name: bug.name(),
+                shows: bug.signatures(),
+                title: bug.title,
+                state,
+                breaks: bug.breaks,
+                here: Frequency::Unknown,
+                marks: bug.marks,
+                loses_max: bug.loses_max,
+            })
+        })
+        .collect();
+    let describe = |matched: &KnownBug| Bug {
+        fixed_in: Some(matched.state.clone()),
+        ..bug(report, &matched.name)
+    };
+    let matches = fixed::matching(
+        report.run,
+        report.judgement,
+        check.guarantee,
+        finding,
+        &candidates,
+    );
+    matches.into_iter().map(describe).collect()
 }
 
 fn describe_resemblance(judgement: &Judgement) -> Option<String> {
@@ -358,7 +410,16 @@ fn describe_resemblance(judgement: &Judgement) -> Option<String> {
 }
 
 /// Says how the headline's violation compares with the known bugs. Those without a signature cannot be ruled out.
-fn describe_new(report: &Report<'_>, judgement: &Judgement) -> String {
+fn describe_new(report: &Report<'_>, judgement: &Judgement, fixed: &[Bug]) -> String {
+    if !fixed.is_empty() {
+        let describe =
+            |bug: &Bug| Some(format!("{}, fixed in {}", bug.name, bug.fixed_in.as_ref()?));
+        let bugs: Vec<_> = fixed.iter().filter_map(describe).collect();
+        return format!(
+            "This matches {}. The build may lack the fix.",
+            bugs.join(", or ")
+        );
+    }
     if let Some(text) = describe_resemblance(judgement) {
         return text;
     }

@@ -128,5 +128,16 @@ pub fn known_bugs_text(suite: &Suite, place: &str) -> String {
         }
         text.end();
     }
+    // The summary names only the bugs of the first failure.
+    for cell in suite.surprises().into_iter().skip(1) {
+        if let Some(run) = cell.deciding().filter(|run| run.planted.is_none())
+            && let Some(story) = run.violation().filter(|story| !story.bugs.is_empty())
+        {
+            let store = &suite.stores[cell.store].name;
+            text.paragraph("", &format!("{} failed on {store}:", cell.scenario));
+            text.paragraph("  ", &story.fix);
+            text.end();
+        }
+    }
     text.text(false)
 }

@@ -85,7 +85,7 @@ pub struct Bug {
     pub loses_max: Option<usize>,
     /// Whether the entry comes from a user's file.
     #[serde(skip)]
-    is_users: bool,
+    pub(crate) is_users: bool,
     /// The evidence that the bug has damaged a member. Signatures then count only if a run cannot show that evidence.
     pub defect: Option<Defect>,
     /// The bug's signatures. A finding that matches one is attributed to the bug, in any scenario.
@@ -190,7 +190,35 @@ impl Bug {
         if self.store == ETCD && self.is_declared_by(store) {
             return self.releases.ranges().last();
         }
-        let release = match store.kind {
+        self.releases.range_of(&self.release_of(store)?)
+    }
+
+    /// The release that brought this bug's fix to the store, if the store's version should have the fix.
+    #[doc(hidden)]
+    pub fn fix_in(&self, store: &StorePin) -> Option<&Version> {
+        self.releases.fix_in(&self.release_of(store)?)
+    }
+
+    /// The bug's signatures, consequences and defect, as the checker takes them.
+    #[doc(hidden)]
+    pub fn signatures(&self) -> Vec<Signature> {
+        let mut signatures = if self.severity == Severity::Minor {
+            self.shows.iter().map(Signature::for_minor_bug).collect()
+        } else {
+            self.shows.clone()
+        };
+        signatures.extend(self.causes.iter().map(|signature| Signature {
+            is_consequence: true,
+            ..signature.clone()
+        }));
+        let defect = self.defect.as_ref();
+        signatures.extend(defect.map(|defect| Signature::of_defect(defect.symptom, &defect.after)));
+        signatures
+    }
+
+    /// The store's version, if `releases` refers to this store.
+    fn release_of(&self, store: &StorePin) -> Option<Version> {
+        Some(match store.kind {
             StoreKind::Etcd if self.store == ETCD => store.release()?,
             StoreKind::Embedded if self.embedded => EMBEDDED.clone(),
             StoreKind::Command if self.store == ETCD && !store.wrapped_etcd.is_empty() => {
@@ -200,8 +228,7 @@ impl Bug {
                 store.version.parse().ok()?
             }
             _ => return None,
-        };
-        self.releases.range_of(&release)
+        })
     }
 
     /// Whether the plan's scenario is in `names`, which is one of this bug's lists of scenarios.

@@ -41,6 +41,21 @@ impl Releases {
     pub fn affects(&self, version: &Version) -> bool {
         self.range_of(version).is_some()
     }
+
+    /// Whether the newest affected branch has a fix.
+    pub(crate) fn has_fix(&self) -> bool {
+        self.0.last().is_some_and(|range| range.to.is_some())
+    }
+
+    /// The latest fix up to this version. `None` if the version is affected, or its branch got the bug only later.
+    pub(super) fn fix_in(&self, version: &Version) -> Option<&Version> {
+        let release = Version::new(version.major, version.minor, version.patch);
+        let mut ranges = self.0.iter();
+        let range = ranges.rfind(|range| {
+            (range.from.major, range.from.minor) <= (release.major, release.minor)
+        })?;
+        range.to.as_ref().filter(|fix| **fix <= release)
+    }
 }
 
 impl Range {

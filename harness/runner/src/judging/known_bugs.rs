@@ -1,9 +1,9 @@
 //! Selects the known bugs for a run, and determines which release each member process ran.
 
 use checker::history::{FaultPhase, FaultRecord, ObservationRecord, ProcessEventKind};
-use checker::known::{Frequency, KnownBug, MemberRelease, Signature};
+use checker::known::{Frequency, KnownBug, MemberRelease};
 use checker::run::Run;
-use scenarios::bugs::{self, Severity};
+use scenarios::bugs;
 use scenarios::plan::{Action, Plan, StorePin};
 
 use super::runs_second_store;
@@ -31,23 +31,12 @@ pub(super) fn of_plan(plan: &Plan) -> Vec<KnownBug> {
             };
             // The limit describes etcd. The embedded store's imitation of a bug can lose more.
             let loses_max = bug.loses_max.filter(|_| state != PLANTED);
-            let mut shows = if bug.severity == Severity::Minor {
-                bug.shows.iter().map(Signature::for_minor_bug).collect()
-            } else {
-                bug.shows.clone()
-            };
-            shows.extend(bug.causes.iter().map(|signature| Signature {
-                is_consequence: true,
-                ..signature.clone()
-            }));
-            let defect = bug.defect.as_ref();
-            shows.extend(defect.map(|defect| Signature::of_defect(defect.symptom, &defect.after)));
             Some(KnownBug {
                 name: bug.name(),
                 title: bug.title.clone(),
                 state,
                 breaks: bug.breaks.clone(),
-                shows,
+                shows: bug.signatures(),
                 here,
                 marks: bug.marks.clone(),
                 loses_max,

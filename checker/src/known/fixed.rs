@@ -1,0 +1,96 @@
+//! Finds the fixed bugs whose evidence a new violation has, since a build may lack a fix that its version should have.
+//!
+//! This attributes nothing. The violation stays new, and so does the exit code.
+
+use super::attribution::KnownBug;
+use super::defects;
+use super::members::involved;
+use super::signature::Signature;
+use crate::run::Run;
+use crate::verdict::{Finding, Guarantee, Judgement};
+
+/// The evidence for a bug, weakest first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Evidence {
+    /// The message or the site of a crash, without the events that lead to it.
+    CrashText,
+    Signature {
+        preconditions: usize,
+    },
+    Defect,
+}
+
+/// The bugs among `fixed` that have the strongest evidence of having caused a new violation of `guarantee`.
+pub fn matching<'b>(
+    run: &Run<'_>,
+    judgement: &Judgement,
+    guarantee: Guarantee,
+    finding: &Finding,
+    fixed: &'b [KnownBug],
+) -> Vec<&'b KnownBug> {
+    let mut found = Vec::new();
+    for bug in fixed {
+        found.extend(
+            signature_evidence(run, bug, guarantee, finding).map(|evidence| (evidence, bug)),
+        );
+        let has_text =
+            |signature: &Signature| signature.identifies_crash() && signature.describes(finding);
+        // A bug of the release with the same symptom is the likelier cause.
+        if finding.facts.resembles.is_empty() && bug.signatures().any(has_text) {
+            found.push((Evidence::CrashText, bug));
+        }
+        if can_follow_damage(bug, guarantee) {
+            found.extend(evidence_of_damage(run, judgement, bug).map(|evidence| (evidence, bug)));
+        }
+    }
+    let members = involved(run, finding);
+    for occurrence in defects::recorded(run, fixed) {
+        let is_damaged = occurrence.damage.iter().any(|damage| {
+            members.contains(&damage.member) && finding.at.is_none_or(|at| damage.since <= at)
+        });
+        if is_damaged && can_follow_damage(occurrence.cause.bug, guarantee) {
+            found.push((Evidence::Defect, occurrence.cause.bug));
+        }
+    }
+    let Some(strongest) = found.iter().map(|(evidence, _)| *evidence).max() else {
+        return Vec::new();
+    };
+    fixed
+        .iter()
+        .filter(|bug| found.contains(&(strongest, bug)))
+        .collect()
+}
+
+/// A crash is never a consequence; it must match a signature itself.
+fn can_follow_damage(bug: &KnownBug, guarantee: Guarantee) -> bool {
+    !matches!(guarantee, Guarantee::ProcessStaysUp | Guarantee::Recovers)
+        && bug.damages_state()
+        && bug.can_break(guarantee)
+}
+
+/// The best match among the cluster's new violations. Crash states never happened in the cluster.
+fn evidence_of_damage(run: &Run<'_>, judgement: &Judgement, bug: &KnownBug) -> Option<Evidence> {
+    judgement
+        .checks
+        .iter()
+        .filter(|check| check.guarantee != Guarantee::Recovers)
+        .flat_map(|check| check.violations().map(|finding| (check.guarantee, finding)))
+        .filter(|(_, finding)| finding.issue.is_none())
+        .filter_map(|(guarantee, finding)| signature_evidence(run, bug, guarantee, finding))
+        .max()
+}
+
+fn signature_evidence(
+    run: &Run<'_>,
+    bug: &KnownBug,
+    guarantee: Guarantee,
+    finding: &Finding,
+) -> Option<Evidence> {
+    bug.signatures()
+        .filter(|signature| !signature.what.is_empty() || bug.breaks.contains(&guarantee))
+        .filter(|signature| signature.matches(run, guarantee, finding))
+        .map(|signature| Evidence::Signature {
+            preconditions: signature.after.len(),
+        })
+        .max()
+}
