@@ -148,10 +148,37 @@ fn suite_interrupted_before_its_control_run_is_inconclusive() {
     let args = ["ci", "steady", "--out", runs.path().to_str().unwrap()];
     let mut child = gauntlet(&args).stdout(Stdio::null()).spawn().unwrap();
     wait_for_first_run(&mut child, runs.path());
+    let results = || std::fs::read_to_string(runs.path().join("results.json")).unwrap();
+    assert!(results().contains("still running"));
     let pid = Pid::from_raw(child.id().try_into().unwrap());
     kill(pid, Signal::SIGINT).unwrap();
     assert_eq!(child.wait().unwrap().code(), Some(2));
-    assert!(runs.path().join("results.json").is_file());
+    assert!(!results().contains("still running"));
+}
+
+#[test]
+fn a_job_that_cannot_start_replaces_the_previous_results() {
+    let dir = tempfile::tempdir().unwrap();
+    let read = |name: &str| std::fs::read_to_string(dir.path().join(name)).unwrap();
+    for args in [
+        &["ci", "--store", "./absent-store"][..],
+        &["ci", "--known", "absent-list"],
+        &["ci", "--against", "embedded", "--store", "./absent-build"],
+    ] {
+        std::fs::write(dir.path().join("summary"), "Built.\n").unwrap();
+        let mut job = gauntlet(args);
+        job.current_dir(&dir).env("GITHUB_STEP_SUMMARY", "summary");
+        assert_eq!(job.output().unwrap().status.code(), Some(64));
+        for name in ["results.json", "junit_gauntlet.xml", "index.html"] {
+            let text = read(&format!("runs/{name}"));
+            assert!(text.contains(args.last().unwrap()), "{name}: {text}");
+        }
+        assert!(read("runs/results.json").contains("\"exit\": 64"));
+        assert!(read("runs/junit_gauntlet.xml").contains("<error"));
+        let summary = read("summary");
+        assert!(summary.starts_with("Built.\n## ✕"), "{summary}");
+        assert_eq!(summary.matches("did not finish").count(), 1, "{summary}");
+    }
 }
 
 /// Polls until `read` returns a value. Fails if gauntlet exits first.

@@ -94,6 +94,8 @@ mod releases;
 mod scenario;
 pub mod schema;
 mod smaller;
+#[doc(hidden)]
+pub mod smoke;
 mod steps;
 pub mod stores;
 pub mod stream;

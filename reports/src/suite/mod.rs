@@ -90,6 +90,12 @@ pub struct Problem {
 }
 
 impl Problem {
+    #[doc(hidden)]
+    pub fn unfinished_comparison(why: &str) -> Self {
+        let message = format!("The comparison did not finish: {why}");
+        Self::new(Exit::Inconclusive, "interrupted", &message)
+    }
+
     pub fn new(exit: Exit, title: &str, message: &str) -> Self {
         Self {
             exit: exit.code(),
@@ -436,10 +442,17 @@ impl Suite {
     /// The known bugs that reproduced, each once.
     fn known_bugs(&self) -> Vec<&Bug> {
         let mut names = BTreeSet::new();
+        // A new violation also names the bugs that may have caused it.
+        let runs = self.cells.iter().flat_map(|cell| &cell.runs);
+        let of_failures: Vec<_> = runs
+            .filter_map(Run::violation)
+            .flat_map(|story| &story.bugs)
+            .collect();
         self.cells
             .iter()
             .filter(|cell| cell.runs.iter().any(Run::has_only_known_bugs))
             .flat_map(|cell| &cell.bugs)
+            .filter(|bug| self.kept_run(bug).is_some() || !of_failures.contains(bug))
             .filter(|bug| names.insert(&bug.name))
             .collect()
     }

@@ -87,6 +87,7 @@ pub(crate) fn headline(suite: &Suite) -> (char, String, String) {
         (Exit::NothingRan, _) if all == 0 => return ('✕', "Nothing ran".into(), ".".into()),
         (Exit::NothingRan, _) => ("Incomplete".into(), "after"),
         (Exit::Inconclusive, _) => ("Inconclusive".into(), "after"),
+        (Exit::Usage | Exit::Violated, _) if suite.ended.is_some() => ("Stopped".into(), "after"),
         _ => ("gauntlet failed".into(), "after"),
     };
     let mark = if exit == Exit::Holds { '✓' } else { '✕' };

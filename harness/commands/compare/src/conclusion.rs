@@ -34,29 +34,6 @@ pub(crate) fn problems(
     problems
 }
 
-/// A sentence for each failure that only the new build had, and that does not rule out a pass.
-pub(crate) fn describe_cleared(entries: &[LedgerEntry]) -> BTreeSet<String> {
-    let cleared = entries
-        .iter()
-        .filter(|entry| entry.resolution == Resolution::Cleared);
-    let sentences = cleared.map(|entry| {
-        let LedgerEntry {
-            scenario, failure, ..
-        } = entry;
-        let mut bugs = failure
-            .violation
-            .iter()
-            .flat_map(|violation| &violation.known);
-        let name = bugs.next().unwrap_or(&failure.id);
-        if failure.has_listed_cause {
-            format!("The new build had {name} in {scenario}, a known bug of base's release.")
-        } else {
-            format!("The new build had {name} once in {scenario}, and passed its retests.")
-        }
-    });
-    sentences.collect()
-}
-
 fn unresolved_problem(comparison: &Comparison, unresolved: &BTreeSet<String>) -> Option<Problem> {
     let open = || {
         let entries = comparison.failures.iter();
@@ -120,13 +97,19 @@ fn coverage_problem(comparison: &Comparison, options: &Options<'_>) -> Option<Pr
         let message = "This shard has no scenario. Use fewer shards";
         return Some(Problem::new(Exit::NothingRan, "nothing ran", message));
     }
+    let counts = |name: &str| !(options.generates_requests && scenarios::smoke::is_added(name));
+    let counted = options
+        .required
+        .iter()
+        .filter(|scenario| counts(&scenario.name));
+    let counted_missing = missing.iter().filter(|name| counts(name));
     let (exit, title) = if has_nothing_run {
         (Exit::NothingRan, "nothing ran")
     } else if missing.is_empty() {
         return None;
     } else if options.strict {
         (Exit::NothingRan, "skipped scenarios")
-    } else if 2 * missing.len() >= options.required.len() {
+    } else if 2 * counted_missing.count() >= counted.count().max(1) {
         (Exit::Inconclusive, "too little coverage")
     } else {
         return None;
@@ -160,7 +143,7 @@ fn expectation_problem(comparison: &Comparison, options: &Options<'_>) -> Option
     };
     let (name, failure) = incomplete.find(|(name, _)| is_required(name) && !is_waived(name))?;
     let message = format!(
-        "A step of {name} fails on both builds or is accepted, so its later expectations were not checked. Correct or \
+        "A step of {name} fails, so its later expectations were not checked. Correct or \
          remove it, or accept \"unreached:expectations\": {failure}"
     );
     Some(Problem::new(

@@ -74,6 +74,10 @@ impl Ledger {
         violations.into_iter().collect()
     }
 
+    pub(crate) fn all_entries(&self) -> Vec<LedgerEntry> {
+        self.entries.values().flatten().cloned().collect()
+    }
+
     /// All runs in the order of their starts, and all entries.
     pub(crate) fn into_parts(self) -> (Vec<RunRecord>, Vec<LedgerEntry>) {
         let mut runs: Vec<_> = self.runs.into_values().flatten().collect();

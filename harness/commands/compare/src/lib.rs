@@ -10,6 +10,7 @@
 //!   a `pursuit` first makes it repeat, aimed at its `origin`, and `stories` describes it.
 //! - `scheduler` divides the time between new trials and retests, and `pacing` keeps them from crowding the processors.
 //! - The `ledger` has every run, and decides which failures of the new build are open. The `conclusion` follows from it.
+//!   `warnings` describes the other failures, and keeps their runs.
 #![forbid(unsafe_code)]
 
 mod accept;
@@ -20,6 +21,7 @@ mod comparable;
 mod conclusion;
 mod evidence;
 mod execution;
+mod failed_step;
 mod function_fault;
 mod harm;
 mod id;
@@ -38,12 +40,12 @@ mod stories;
 mod suspect;
 mod trial;
 mod violations;
+mod warnings;
 
 use std::cell::RefCell;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use checker::verdict::Exit;
 use failpoints::process::ProcessorMeter;
 use hunter::sequence::Sequence;
 use reports::suite::Problem;
@@ -102,9 +104,20 @@ pub struct Progress<'a> {
 /// Compares the new build with the base build. Also returns the reasons why the result is not a pass even if it has no
 /// regression.
 pub fn compare(
+    builds: [Subject; 2],
+    options: &Options<'_>,
+    on_progress: impl FnMut(Progress<'_>),
+) -> anyhow::Result<(Comparison, Vec<Problem>)> {
+    compare_and_save(builds, options, on_progress, |_, _| {})
+}
+
+/// Like [`compare`]. `save` gets the result so far whenever its differences, open failures or compared scenarios change.
+#[doc(hidden)]
+pub fn compare_and_save(
     [new, base]: [Subject; 2],
     options: &Options<'_>,
     mut on_progress: impl FnMut(Progress<'_>),
+    mut save: impl FnMut(Comparison, Vec<Problem>),
 ) -> anyhow::Result<(Comparison, Vec<Problem>)> {
     let subjects = builds::equalize([new, base])?;
     let changes = Changes::between(&subjects);
@@ -132,22 +145,33 @@ pub fn compare(
         Some(job)
     });
     let execute = |job: &mut Job| execute(job, &builds);
+    let mut saved = None;
     let end = campaign::run(options.jobs, options.out, jobs, execute, |job, run| {
         let (mut scheduler, trial) = (scheduler.borrow_mut(), job.trial.clone());
         pacing.borrow_mut().finish();
         scheduler.record(job, run)?;
+        let differences = scheduler.progress();
+        let open = scheduler.open_failures();
+        let state = Some((
+            differences.clone(),
+            open.clone(),
+            scheduler.coverage.scenarios.len(),
+        ));
+        if saved != state {
+            saved = state;
+            save(scheduler.result_so_far(), open);
+        }
         on_progress(Progress {
             runs: scheduler.coverage.runs,
             scenario: trial.name(),
-            differences: &scheduler.progress(),
+            differences: &differences,
         });
         Ok(None)
     });
     let mut problems = Vec::new();
     match end {
         Err(error) if error.is::<Interrupted>() => {
-            let message = format!("The comparison did not finish: {error}");
-            problems.push(Problem::new(Exit::Inconclusive, "interrupted", &message));
+            problems.push(Problem::unfinished_comparison(&error.to_string()));
         }
         end => end?,
     }

@@ -2,23 +2,26 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use checker::history::{FaultPhase, FaultRecord, MissingSync};
+use checker::history::{FaultAction, FaultPhase, FaultRecord, MissingSync};
 use checker::known::Symptom;
 use checker::run::{About, Recorded, Run};
-use checker::verdict::{Guarantee, Judgement, Verdict};
+use checker::verdict::{Exit, Guarantee, Judgement, Verdict};
 use hunter::transcript::Transcript;
 use measure::limits::AFTER_FAILURE;
 use measure::{Measurement, Tolerance, Unit, Worse};
 use reports::suite::comparison::DifferenceKind;
 use runner::campaign::Outcome;
 use runner::judging::Symptoms;
-use runner::run::{STALLED, judging, measurements};
+use runner::run::{judging, measurements};
 use runner::survey::Surveyed;
 
 use crate::builds::Builds;
+use crate::failed_step::FailedStep;
 use crate::id::DifferenceId;
 use crate::logs;
 use crate::origin::Origin;
@@ -144,6 +147,8 @@ pub(crate) struct Observation {
     /// Whether members had to wait for a processor.
     pub(crate) starved: bool,
     pub(crate) dir: Option<PathBuf>,
+    /// If a [warning](crate::warnings) may need the directory, this is set instead of deleting it.
+    pub(crate) is_released: Option<Arc<AtomicBool>>,
     /// The number of hits at each address of the changed code that ran, or why tracing failed. `None` if no breakpoints
     /// were set.
     pub(crate) reached: Option<Result<BTreeMap<u64, u64>, String>>,
@@ -261,12 +266,11 @@ impl Observation {
     }
 
     fn of_judgement(judgement: &Judgement) -> Self {
-        let mut observation = Self::default();
-        if judgement.verdict == Verdict::Inconclusive {
-            observation.status = RunStatus::Inconclusive;
-        }
-        observation.has_ended_early = checker::judge::early_end(judgement).is_some();
-        observation.not_checked = reports::not_checked(judgement);
+        let mut observation = Self {
+            has_ended_early: checker::judge::early_end(judgement).is_some(),
+            not_checked: reports::not_checked(judgement),
+            ..Self::default()
+        };
         let checks = judgement.checks.iter();
         let undecided =
             checks.filter(|check| matches!(check.verdict, Verdict::Inconclusive | Verdict::NotRun));
@@ -276,6 +280,12 @@ impl Observation {
         let skipped = limits.flat_map(|check| &check.coverage.not_judged);
         let skipped = skipped.filter(|cases| cases.why == AFTER_FAILURE);
         observation.skipped_expectations = skipped.map(|cases| cases.count).sum();
+        // Skipped expectations prevent a pass by themselves, unless the user accepts them.
+        let is_unfinished =
+            judgement.exit == Exit::Inconclusive.code() && observation.skipped_expectations == 0;
+        if judgement.verdict == Verdict::Inconclusive || is_unfinished {
+            observation.status = RunStatus::Inconclusive;
+        }
         observation
     }
 
@@ -364,31 +374,23 @@ impl Observation {
     /// Records the first failed step or, if there is none, the inconclusive checks. Later failures are likely
     /// consequences.
     fn add_failures(&mut self, dir: &Path, judgement: &Judgement) -> anyhow::Result<()> {
-        let faults = Recorded::read(dir)?.faults.list;
-        for record in faults {
-            if let FaultRecord::Fault {
-                step,
-                action,
-                phase: FaultPhase::Failed,
-                detail,
-                ..
-            } = record
-            {
-                let reason = detail.split_whitespace().collect::<Vec<_>>().join(" ");
-                let mut signal = Signal::event(&format!("The step {action} fails: {reason}"));
-                signal.is_timeout = !runner::nemesis::is_rejection(&reason);
-                signal.origin.step = Some(step);
-                let id = DifferenceId::StepFailure(action);
-                let crashed = blamed_members(judgement, Guarantee::ProcessStaysUp);
-                if crashed
-                    .iter()
-                    .any(|member| reason.contains(&format!("{member} exited unexpectedly")))
-                {
-                    self.crash_effects.push(id.clone());
-                }
-                self.signals.insert(id, signal);
-                return Ok(());
+        let recorded = Recorded::read(dir)?;
+        if let Some(failed) = FailedStep::first(&recorded) {
+            let reason = failed
+                .detail
+                .split_whitespace()
+                .collect::<Vec<_>>()
+                .join(" ");
+            let mut signal = Signal::event(&format!("The step {} fails: {reason}", failed.action));
+            signal.is_timeout = !failed.was_rejected();
+            signal.origin.step = Some(failed.step);
+            let id = DifferenceId::StepFailure(failed.action.to_owned());
+            let crashed = blamed_members(judgement, Guarantee::ProcessStaysUp);
+            if signal.is_timeout && crashed.iter().any(|member| failed.met_exit_of(member)) {
+                self.crash_effects.push(id.clone());
             }
+            self.signals.insert(id, signal);
+            return Ok(());
         }
         let checks = judgement.checks.iter();
         let inconclusive = checks.filter(|check| check.verdict == Verdict::Inconclusive);
@@ -427,7 +429,8 @@ impl Observation {
             return Ok(());
         };
         self.has_stalled = Recorded::read(dir)?.faults.list.iter().any(|record| {
-            matches!(record, FaultRecord::Fault { detail, phase: FaultPhase::Skipped, .. } if detail.ends_with(STALLED))
+            record.action() == Some(FaultAction::Run)
+                && matches!(record, FaultRecord::Fault { phase: FaultPhase::Skipped, targets, .. } if !targets.is_empty())
         });
         if self.has_stalled {
             self.signals
@@ -614,6 +617,37 @@ impl Observation {
     }
 
     pub(crate) fn remove_dir(&mut self) -> std::io::Result<()> {
-        self.dir.take().map_or(Ok(()), std::fs::remove_dir_all)
+        match (self.dir.take(), &self.is_released) {
+            (Some(_), Some(is_released)) => is_released.store(true, Ordering::Relaxed),
+            (Some(dir), None) => std::fs::remove_dir_all(dir)?,
+            (None, _) => {}
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_judge_says_whether_a_known_bug_explains_a_run() {
+        let plan =
+            scenarios::plan(&scenarios::find("steady").unwrap(), 1, &Default::default()).unwrap();
+        for (exit, is_complete) in [(5, true), (2, false)] {
+            let json = serde_json::json!({
+                "major": 1, "minor": 8, "build": "", "options": [], "complete": true, "operations": [], "checks": [],
+                "verdict": "violated", "exit": exit, "known": [{"issue": "etcd #14571", "title": "", "answers": 1}],
+            });
+            let judgement = serde_json::from_value(json).unwrap();
+            assert_eq!(
+                Observation::of_judgement(&judgement).status == RunStatus::Decided,
+                is_complete
+            );
+            assert_eq!(
+                Outcome::of_judgement(&plan, &judgement).is_explained,
+                is_complete
+            );
+        }
     }
 }

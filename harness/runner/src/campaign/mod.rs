@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use checker::judge::Shown;
-use checker::verdict::{CheckReport, Exit, Guarantee, Judgement, Verdict};
+use checker::verdict::{Exit, Guarantee, Judgement, Verdict};
 use reports::Story;
 use scenarios::bugs::{self, Bug, Planting};
 use scenarios::plan::{Action, Expectation, ExpectedVerdict, Plan};
@@ -365,34 +365,11 @@ pub struct Outcome {
     /// The known bugs that the scenario should have reproduced on this store, but did not.
     #[serde(skip)]
     pub missing_bugs: Vec<&'static Bug>,
-    /// Whether the known bugs that reproduced account for every violated or inconclusive guarantee.
+    /// Whether the judge found the run complete, and explained by known bugs.
     #[serde(skip)]
     pub is_explained: bool,
     #[serde(skip)]
     pub story: Option<Story>,
-}
-
-/// Whether known bugs explain every violation, and could also explain a violation of each inconclusive guarantee.
-fn is_explained(judgement: &Judgement) -> bool {
-    let reproduced = |bug: &&Bug| {
-        judgement
-            .known
-            .iter()
-            .any(|known| known.issue == bug.name())
-    };
-    let reproduced: Vec<_> = bugs::record().iter().filter(reproduced).collect();
-    let is_accounted_for = |check: &CheckReport| {
-        check.verdict != Verdict::Inconclusive
-            || reproduced
-                .iter()
-                .any(|bug| bug.breaks.contains(&check.guarantee))
-    };
-    judgement.complete
-        && checker::judge::early_end(judgement).is_none()
-        && judgement.verdict == Verdict::Violated
-        && judgement.new == 0
-        && !reproduced.is_empty()
-        && judgement.checks.iter().all(is_accounted_for)
 }
 
 impl Outcome {
@@ -426,7 +403,7 @@ impl Outcome {
             known: known.map(|known| known.issue.clone()).collect(),
             new: judgement.new,
             shown: Shown::with_failed_step(judgement),
-            is_explained: is_explained(judgement),
+            is_explained: judgement.exit == Exit::Known.code(),
             ..Self::of(plan)
         }
     }
@@ -683,29 +660,6 @@ pub fn typed_time(time: Duration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_known_bug_accounts_only_for_guarantees_that_it_breaks() {
-        let judgement = |inconclusive: &str, new: u64| -> Judgement {
-            let json = serde_json::json!({
-                "major": 1, "minor": 8, "build": "", "options": [], "complete": true, "operations": [],
-                "verdict": "violated", "exit": 2, "guarantee": "durable", "new": new,
-                "known": [{"issue": "flipped-bit-cuts", "title": "", "answers": 1}],
-                "checks": [
-                    {"guarantee": inconclusive, "verdict": "inconclusive", "engine": "", "summary": "", "findings": []},
-                ],
-            });
-            serde_json::from_value(json).unwrap()
-        };
-        assert!(is_explained(&judgement("live", 0)));
-        assert!(!is_explained(&judgement("live", 1)));
-        let mut ended_early = judgement("live", 0);
-        ended_early
-            .options
-            .push(("early_end".into(), "m1 crashed".into()));
-        assert!(!is_explained(&ended_early));
-        assert!(!is_explained(&judgement("permitted", 0)));
-    }
 
     #[test]
     fn every_cell_runs_with_any_number_of_jobs() {

@@ -87,7 +87,7 @@ pub(crate) use self::clients::ClientControl;
 pub use self::clients::{ClientActivity, ClientUsage};
 pub(crate) use self::custom_call::check_calls;
 #[doc(hidden)]
-pub use self::rejections::is_rejection;
+pub use self::rejections::is_unavailable;
 pub use self::requested::FaultReceipt;
 pub(crate) use self::schedule::Schedule;
 use crate::workload::admin::Admin;

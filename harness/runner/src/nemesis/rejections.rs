@@ -100,14 +100,8 @@ pub(super) fn is_auth_decision(code: i32, message: &str) -> bool {
     errors::is_permission_denied(code, message) || errors::is_user_empty(code, message)
 }
 
-pub(super) fn is_unavailable(message: &str) -> bool {
+pub fn is_unavailable(message: &str) -> bool {
     UNAVAILABLE.iter().any(|part| message.contains(part))
-}
-
-/// Whether the reason why a step failed quotes a response of the store, rather than a timeout or a broken connection.
-pub fn is_rejection(reason: &str) -> bool {
-    // `error_text` ends an error that has a status with its code.
-    reason.contains("\" (code ") && !is_unavailable(reason)
 }
 
 /// Consecutive attempts that a member rejected in the same way.
@@ -248,28 +242,6 @@ mod tests {
 
     use super::ErrorKind::{Decision, NoResponse, Rejection};
     use super::*;
-
-    #[test]
-    fn a_failed_step_is_a_rejection_only_if_it_quotes_a_decision() {
-        for (origin, message, expected) in [
-            (
-                ErrorOrigin::Server,
-                "etcdserver: request is too large",
-                true,
-            ),
-            (ErrorOrigin::Server, "etcdserver: request timed out", false),
-            (ErrorOrigin::Deadline, "", false),
-            (ErrorOrigin::NotSent, "no route", false),
-        ] {
-            let outcome = Outcome::Error {
-                origin,
-                code: code::UNKNOWN,
-                message: message.into(),
-            };
-            let reason = format!("0 of 1 MB written: {}", checker::run::error_text(&outcome));
-            assert_eq!(is_rejection(&reason), expected, "{reason}");
-        }
-    }
 
     fn step(fields: &str) -> RequestStep {
         let text = format!(

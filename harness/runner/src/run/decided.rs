@@ -29,10 +29,6 @@ const LINES_MAX: usize = 200;
 /// How long a read must take, in addition to an election, before a known deadlock is suspected.
 const SILENCE: Duration = Duration::from_secs(1);
 
-/// The end of the record that a run ended early at a member which does not serve.
-#[doc(hidden)]
-pub const STALLED: &str = "did not serve";
-
 /// The reason for which a run ends early.
 pub(crate) enum EarlyEnd {
     Crash {
@@ -75,22 +71,28 @@ impl EarlyEnd {
         Ok((!members.is_empty()).then_some(Self::Hang { members, blocked }))
     }
 
-    /// Records the evidence, and that the rest of the run is skipped.
+    /// Records the evidence, and that the rest of the run is skipped. That record's targets are the members that stalled.
     pub(super) async fn record(self, admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
-        let cause = match self {
-            Self::Crash { member } => format!("{member} crashed"),
+        let (cause, stalled) = match self {
+            Self::Crash { member } => (format!("{member} crashed"), Vec::new()),
             Self::Hang { members, blocked } => {
                 for member in &members {
                     admin.cluster().identify_deadlock(member, &blocked).await?;
                 }
-                format!("{} {STALLED}", and(&members))
+                (format!("{} did not serve", and(&members)), members)
             }
         };
         let why = format!("the run ended early, since {cause}");
         let step = plan.first_unplanned_step();
         let recorder = admin.recorder();
         Ok(recorder
-            .fault(step, FaultAction::Run.name(), &[], FaultPhase::Skipped, why)
+            .fault(
+                step,
+                FaultAction::Run.name(),
+                &stalled,
+                FaultPhase::Skipped,
+                why,
+            )
             .await?)
     }
 }

@@ -37,7 +37,6 @@ use reports::Story;
 use scenarios::plan::{Action, Plan};
 use tracing::debug;
 
-pub use self::decided::STALLED;
 pub use self::failure::{StoreFailed, unless_store_fails};
 #[doc(hidden)]
 pub use self::kept_state::{KEPT_FILES, copy_kept_files, restart_kept};
@@ -382,7 +381,8 @@ fn require_space(out: &Path, members: u32) -> anyhow::Result<()> {
 }
 
 /// Deletes the data of members and services, and keeps their logs.
-pub(crate) fn remove_data(dir: &Path) -> anyhow::Result<()> {
+#[doc(hidden)]
+pub fn remove_data(dir: &Path) -> anyhow::Result<()> {
     let services = std::fs::read_dir(dir.join(SERVICES_DIR))
         .into_iter()
         .flatten();

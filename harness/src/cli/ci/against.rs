@@ -17,10 +17,11 @@ use runner::subject::{self, Subject};
 use runner::system::console::{causes, errln};
 use runner::system::signals;
 use runner::system::usage::usage;
-use scenarios::Scenario;
+use scenarios::{Scenario, smoke};
 use triage::replay;
 
-use super::{Args, SuiteName, millis, publish};
+use super::publish::JobFiles;
+use super::{Args, SuiteName, millis};
 use crate::cli::conclusion::Conclusion;
 
 /// The maximum number of violations that are announced before the summary.
@@ -31,7 +32,8 @@ pub(super) fn main(
     args: &Args,
     base: &str,
     mut suite: Suite,
-    (start, out): (Instant, &Path),
+    out: &Path,
+    files: &mut JobFiles<'_>,
     mut uploader: Uploader,
 ) -> anyhow::Result<Conclusion> {
     let [new] = &args.store[..] else {
@@ -42,16 +44,10 @@ pub(super) fn main(
     let accepted = args.known.known.as_deref().map(AcceptedDifferences::read);
     let accepted = accepted.transpose()?.unwrap_or_default();
     let inputs = args.scenarios.iter().cloned();
-    let (files, names): (Vec<_>, Vec<_>) = inputs.partition(|name| replay::is_sequence(name));
-    let sequences = files.iter().map(|file| read_sequence(file));
+    let (paths, names): (Vec<_>, Vec<_>) = inputs.partition(|name| replay::is_sequence(name));
+    let sequences = paths.iter().map(|file| read_sequence(file));
     let sequences = sequences.collect::<anyhow::Result<Vec<_>>>()?;
     let (mut required, mut optional) = (crate::cli::scenarios(&names)?, Vec::new());
-    if args.scenarios.is_empty() {
-        required = args.suite.scenarios();
-        optional = SuiteName::Full.scenarios();
-        optional.retain(|scenario| required.iter().all(|other| other.name != scenario.name));
-    }
-    let [required, optional] = [required, optional].map(|scenarios| of_shard(scenarios, args));
     // A crash of the new build is a regression only if the base build starts.
     let builds = match resolve(new, &[]) {
         Err(error) if exit_of(&error) == Exit::Violated => {
@@ -59,6 +55,12 @@ pub(super) fn main(
         }
         new => [new?, resolve_base(base)?],
     };
+    if args.scenarios.is_empty() {
+        required = args.suite.scenarios_for(&builds[..1]);
+        optional = SuiteName::Full.scenarios();
+        optional.retain(|scenario| required.iter().all(|other| other.name != scenario.name));
+    }
+    let [required, optional] = [required, optional].map(|scenarios| of_shard(scenarios, args));
     suite.stores = builds.iter().map(store_summary).collect();
     let options = Options {
         required: &required,
@@ -86,10 +88,20 @@ pub(super) fn main(
             .unwrap_or(&args.out),
     };
     let _held = signals::held();
-    let (comparison, problems) = compare::compare(builds, &options, progress_printer(&args.out))?;
+    let save = |comparison, problems| {
+        let suite = Suite {
+            problems,
+            ..suite.clone()
+        };
+        files.save_comparison(Results { suite, comparison });
+    };
+    let (comparison, problems) =
+        compare::compare_and_save(builds, &options, progress_printer(&args.out), save)?;
     suite.problems = problems;
-    suite.took_ms = millis(start.elapsed());
+    suite.took_ms = millis(files.start.elapsed());
     let mut results = Results { suite, comparison };
+    // A job that was cancelled may be killed during the uploads.
+    files.save_comparison(results.clone());
     for difference in &results.comparison.differences {
         let dirs = difference.new_dir.iter().chain(&difference.base_dir);
         for dir in dirs.map(|dir| out.join(dir)) {
@@ -99,15 +111,11 @@ pub(super) fn main(
             }
         }
     }
-    if uploader.has_pending() {
-        // A job that was cancelled may be killed during the retries.
-        let _ = publish::write_comparison(&mut results, &args.out)?;
-    }
     if let Err(error) = uploader.finish() {
         let problem = Problem::new(Exit::HarnessFault, "upload", &causes(&error));
         results.suite.problems.push(problem);
     }
-    publish::publish_comparison(&mut results, args)
+    files.publish_comparison(results)
 }
 
 fn resolve_base(spec: &str) -> anyhow::Result<Subject> {
@@ -138,7 +146,8 @@ fn read_sequence(file: &str) -> anyhow::Result<Sequence> {
 
 /// The scenarios that `--shard` assigns to this machine.
 fn of_shard(mut scenarios: Vec<Scenario>, args: &Args) -> Vec<Scenario> {
-    scenarios.sort_by(|left, right| left.name.cmp(&right.name));
+    scenarios
+        .sort_by_cached_key(|scenario| (smoke::is_added(&scenario.name), scenario.name.clone()));
     let numbered = scenarios.into_iter().enumerate();
     let own = numbered.filter(|(index, _)| args.shard.is_none_or(|shard| shard.has(*index)));
     own.map(|(_, scenario)| scenario).collect()

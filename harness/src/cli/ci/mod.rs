@@ -4,22 +4,25 @@ mod against;
 mod publish;
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use checker::verdict::Exit;
 use clap::ValueEnum;
+use hunter::find::HuntFinding;
 use hunter::schedule::{By, HuntOptions};
-use reports::suite::{self, Control, Problem, Scope, Suite};
+use reports::suite::{self, Control, Problem, Scope, Store, Suite};
 use runner::campaign::exit_code::exit_of;
 use runner::campaign::shard::Shard;
 use runner::campaign::suite::{ProgressDisplay, SuiteOptions, Work, store as store_summary};
 use runner::campaign::upload::Uploader;
 use runner::campaign::{Jobs, create_output_dir, random_seed, resolve};
-use runner::subject::EMBEDDED;
+use runner::subject::{EMBEDDED, Subject};
 use runner::system::console::causes;
 use runner::system::{output, signals};
-use scenarios::Scenario;
+use scenarios::plan::StoreKind;
+use scenarios::{Scenario, smoke};
 
+use self::publish::JobFiles;
 use super::run::duration;
 use super::{KnownBugs, hunt};
 use crate::cli::conclusion::Conclusion;
@@ -98,15 +101,26 @@ pub(super) struct Args {
 }
 
 pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
-    let (began, start) = (SystemTime::now(), Instant::now());
-    let mut uploader = Uploader::new(&args.upload.options(), args.shard)?;
-    args.known.read()?;
+    let suite = empty_suite(args, SystemTime::now());
+    let mut files = JobFiles::new(args, suite.clone());
+    run_job(args, suite, &mut files).inspect_err(|error| files.save_error(error))
+}
+
+fn run_job(args: &Args, suite: Suite, files: &mut JobFiles<'_>) -> anyhow::Result<Conclusion> {
+    let start = files.start;
     let out_dir = create_output_dir(&args.out)?;
     reports::artifact::offer(&out_dir, args.artifact.as_deref());
     output::check_in(&args.out, &publish::REPORT_FILES)?;
-    let suite = empty_suite(args, began);
+    let hunts =
+        args.scenarios.is_empty() && args.suite == SuiteName::Nightly && args.against.is_none();
+    if hunts {
+        output::check_in(&args.out.join("hunt"), &hunt::STATE_FILES)?;
+    }
+    files.save(&suite);
+    let mut uploader = Uploader::new(&args.upload.options(), args.shard)?;
+    args.known.read()?;
     if let Some(base) = &args.against {
-        return against::main(args, base, suite, (start, &out_dir), uploader);
+        return against::main(args, base, suite, &out_dir, files, uploader);
     }
     let subjects = args
         .store
@@ -115,16 +129,12 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         .collect::<anyhow::Result<Vec<_>>>()?;
     let mut scenarios = super::scenarios(&args.scenarios)?;
     if scenarios.is_empty() {
-        scenarios = args.suite.scenarios();
+        scenarios = args.suite.scenarios_for(&subjects);
         if args.suite == SuiteName::Nightly {
             scenarios.extend_from_slice(scenarios::large_scenarios());
         }
     }
     // The hunt gets the last third of the time.
-    let hunts = args.scenarios.is_empty() && args.suite == SuiteName::Nightly;
-    if hunts {
-        output::check_in(&args.out.join("hunt"), &hunt::STATE_FILES)?;
-    }
     let of_suite = |time: Duration| if hunts { time * 2 / 3 } else { time };
     let mut work = Work {
         options: SuiteOptions {
@@ -148,29 +158,34 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         },
     };
     let _held = signals::held();
-    work.run_with(args.suite == SuiteName::Full && args.runs.is_none() && args.time.is_none())?;
+    let covers_stages = args.suite == SuiteName::Full && args.runs.is_none() && args.time.is_none();
+    let result = work.run_with(covers_stages, &mut |suite| files.save(suite));
     let mut suite = work.suite;
+    files.save(&suite);
+    result?;
     if hunts && suite.ended.is_none() {
-        add_hunt(args, &out_dir, &mut uploader, &mut suite);
+        add_hunt(args, &out_dir, &mut uploader, &mut suite, files);
+        files.save(&suite);
     }
     suite.took_ms = millis(start.elapsed());
-    if uploader.has_pending() {
-        // A job that was cancelled may be killed during the retries.
-        let _ = publish::write_files(&mut suite, &args.out)?;
-    }
     if let Err(error) = uploader.finish() {
         let problem = Problem::new(Exit::HarnessFault, "upload", &causes(&error));
         suite.problems.push(problem);
     }
-    publish::publish(&mut suite, args)
+    files.publish(suite)
 }
 
-/// A suite result without stores or runs, to be filled in later.
+/// A suite result without runs, whose stores are not resolved yet.
 fn empty_suite(args: &Args, began: SystemTime) -> Suite {
     let name = if args.scenarios.is_empty() {
         format!("{:?}", args.suite).to_lowercase()
     } else {
         args.scenarios.join(" ")
+    };
+    let store = |spec: &String| Store {
+        spec: spec.clone(),
+        name: spec.clone(),
+        short: spec.clone(),
     };
     Suite {
         major: suite::MAJOR,
@@ -184,7 +199,7 @@ fn empty_suite(args: &Args, began: SystemTime) -> Suite {
         took_ms: 0,
         exit: 0,
         control: Control::default(),
-        stores: Vec::new(),
+        stores: args.store.iter().chain(&args.against).map(store).collect(),
         cells: Vec::new(),
         ended: None,
         finds: Vec::new(),
@@ -213,7 +228,13 @@ fn millis(time: Duration) -> u64 {
 
 /// Runs the nightly hunt and adds its result to the suite. If the hunt fails or stops early, the suite fails, but its
 /// other results are kept.
-fn add_hunt(args: &Args, out: &Path, uploader: &mut Uploader, suite: &mut Suite) {
+fn add_hunt(
+    args: &Args,
+    out: &Path,
+    uploader: &mut Uploader,
+    suite: &mut Suite,
+    files: &mut JobFiles<'_>,
+) {
     let time = args.time.map_or(HUNT, |time| time / 3);
     let options = HuntOptions {
         stores: args.store.clone(),
@@ -227,7 +248,11 @@ fn add_hunt(args: &Args, out: &Path, uploader: &mut Uploader, suite: &mut Suite)
         shard: args.shard,
         shrink_known: false,
     };
-    let summary = match hunt::hunt(&options, true, uploader) {
+    let mut save = |findings| {
+        set_findings(suite, findings);
+        files.save(suite);
+    };
+    let summary = match hunt::hunt(&options, true, uploader, &mut save) {
         Ok(summary) => summary,
         Err(error) => {
             let message = format!("The hunt failed: {}", causes(&error));
@@ -235,10 +260,7 @@ fn add_hunt(args: &Args, out: &Path, uploader: &mut Uploader, suite: &mut Suite)
             return suite.problems.push(problem);
         }
     };
-    for finding in summary.new {
-        suite.find_dirs.push(format!("hunt/finds/{}", finding.name));
-        suite.finds.push(finding.title);
-    }
+    set_findings(suite, summary.new);
     let exit = summary.conclusion.exit();
     if !matches!(exit, Exit::Holds | Exit::Violated) {
         let message = format!(
@@ -250,27 +272,12 @@ fn add_hunt(args: &Args, out: &Path, uploader: &mut Uploader, suite: &mut Suite)
     suite.hunt = Some(summary.covered);
 }
 
-/// The scenarios of the `smoke` suite: short ones that together cover etcd's subsystems. None needs root, and only the
-/// crash-state workloads need ptrace.
-const SMOKE: [&str; 17] = [
-    "steady",
-    "random-kills",
-    "partitions",
-    "defrag-crash",
-    "auth-member-add",
-    "auth-member-crash",
-    "auth-stale-permissions",
-    "watch-progress",
-    "clients-leave",
-    "compact-space",
-    "retention",
-    "auth-admin",
-    "health-alarms",
-    "reconfig-learner",
-    "corrupt-periodic",
-    scenarios::workloads::SMOKE[0],
-    scenarios::workloads::SMOKE[1],
-];
+fn set_findings(suite: &mut Suite, findings: Vec<HuntFinding>) {
+    (suite.find_dirs, suite.finds) = findings
+        .into_iter()
+        .map(|finding| (format!("hunt/finds/{}", finding.name), finding.title))
+        .unzip();
+}
 
 /// How long the nightly suite hunts.
 const HUNT: Duration = Duration::from_secs(600);
@@ -279,7 +286,7 @@ const LONG_MS: u64 = 180_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum SuiteName {
-    /// For every change; takes under a minute.
+    /// For every change; takes about a minute.
     Smoke,
     /// Every scenario except the slowest.
     Full,
@@ -295,11 +302,23 @@ impl SuiteName {
     fn scenarios(self) -> Vec<Scenario> {
         let all = scenarios::library().iter();
         let has = |scenario: &&Scenario| match self {
-            Self::Smoke => SMOKE.contains(&scenario.name.as_str()),
+            Self::Smoke => smoke::contains(&scenario.name),
             Self::Full => !scenarios::SLOW.contains(&scenario.name.as_str()),
             Self::Nightly => true,
         };
         all.filter(has).cloned().collect()
+    }
+
+    /// Like [`Self::scenarios`], but `smoke` does not look for etcd's fixed bugs in other stores.
+    fn scenarios_for(self, subjects: &[Subject]) -> Vec<Scenario> {
+        let is_other = |subject: &Subject| {
+            subject.pin.kind == StoreKind::Command && subject.pin.wrapped_etcd.is_empty()
+        };
+        let mut scenarios = self.scenarios();
+        if self == Self::Smoke && subjects.iter().all(is_other) {
+            scenarios.retain(|scenario| !smoke::is_added(&scenario.name));
+        }
+        scenarios
     }
 
     /// The default number of runs per scenario.
@@ -338,8 +357,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_smoke_scenario_exists() {
-        assert_eq!(SuiteName::Smoke.scenarios().len(), SMOKE.len());
+    fn smoke_has_its_core_and_the_scenarios_of_each_fixed_data_bug() {
+        use scenarios::bugs::{NEWEST, Severity, record};
+        let newest = NEWEST.last().unwrap();
+        let mut expected: std::collections::BTreeSet<_> = record()
+            .iter()
+            .filter(|bug| bug.severity == Severity::Data && !bug.releases.affects(newest))
+            .flat_map(|bug| bug.scenarios.iter().map(String::as_str))
+            .collect();
+        assert!(expected.contains("auth-txn-read"));
+        expected.extend(smoke::CORE);
+        let suite = SuiteName::Smoke.scenarios();
+        assert_eq!(
+            expected,
+            suite
+                .iter()
+                .map(|scenario| scenario.name.as_str())
+                .collect()
+        );
+        for scenario in &suite {
+            let cluster = scenarios::plan(scenario, 1, &Default::default())
+                .unwrap()
+                .cluster;
+            let needs_root =
+                cluster.disk.is_some() || cluster.network == scenarios::plan::Network::Namespaces;
+            assert!(!needs_root, "{}", scenario.name);
+        }
     }
 
     #[test]
@@ -347,10 +390,7 @@ mod tests {
         for id in ["14685", "14571"] {
             let bug = scenarios::bugs::find(id).unwrap();
             for names in [&bug.scenarios[..], bug.switched_on()] {
-                assert!(
-                    names.iter().any(|name| SMOKE.contains(&name.as_str())),
-                    "{id}"
-                );
+                assert!(names.iter().any(|name| smoke::contains(name)), "{id}");
             }
         }
     }

@@ -154,7 +154,12 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
 
 fn hunt_and_upload(args: &Args) -> anyhow::Result<Conclusion> {
     let mut uploader = Uploader::new(&args.upload.options(), args.shard)?;
-    let summary = hunt(&args.options(), args.allow_known, &mut uploader);
+    let summary = hunt(
+        &args.options(),
+        args.allow_known,
+        &mut uploader,
+        &mut |_| {},
+    );
     let Err(error) = uploader.finish() else {
         return Ok(summary?.conclusion);
     };
@@ -163,11 +168,12 @@ fn hunt_and_upload(args: &Args) -> anyhow::Result<Conclusion> {
     Ok(Conclusion::failure(exit))
 }
 
-/// Runs a hunt. The caller finishes the uploads.
+/// Runs a hunt. The caller finishes the uploads. `on_findings` gets the new findings whenever their number changes.
 pub(super) fn hunt(
     options: &HuntOptions,
     allow_known: bool,
     uploader: &mut Uploader,
+    on_findings: &mut dyn FnMut(Vec<HuntFinding>),
 ) -> anyhow::Result<Summary> {
     let out = create_output_dir(&options.out)?;
     let _claim = claim(&options.out)?;
@@ -180,7 +186,16 @@ pub(super) fn hunt(
     let mut hunt = Hunt::open(options, &runners, &out, uploader)?;
     errln!("gauntlet: {}", hunt.progress.begins());
     let mut log = Log::new();
-    let result = hunt.run(|hunt| log.now(&hunt.progress, hunt.own()));
+    let mut reported = 0;
+    let result = hunt.run(|hunt| {
+        let new = hunt.own().filter(|entry| entry.finding.known.is_none());
+        let number = new.clone().count();
+        if number != reported {
+            reported = number;
+            on_findings(by_cause(new));
+        }
+        log.now(&hunt.progress, hunt.own());
+    });
     log.end();
     hunt.upload_remaining();
 

@@ -207,7 +207,7 @@ pub struct Coverage {
     /// time to retest.
     pub dismissed: u64,
     pub not_retested: u64,
-    /// Scenarios whose later expectations were skipped after a shared or accepted failure, each with that failure.
+    /// Scenarios whose later expectations were skipped after a failure, each with that failure.
     pub incomplete: Vec<(String, String)>,
     /// Sentences about probable mistakes in the input, such as a limit that the base build breaks.
     pub warnings: Vec<String>,
@@ -442,7 +442,7 @@ impl Results {
             Exit::Inconclusive if has_violation => {
                 format!("✕ Inconclusive: {new} may be worse than {base}")
             }
-            Exit::NothingRan => format!("✕ Not compared: {new} against {base}"),
+            Exit::NothingRan | Exit::Usage => format!("✕ Not compared: {new} against {base}"),
             Exit::Inconclusive => format!("✕ Inconclusive: {new} against {base}"),
             _ => format!("✕ gauntlet failed to compare {new} with {base}"),
         }

@@ -3,12 +3,15 @@
 use std::collections::BTreeMap;
 
 use checker::history::words::count;
+use checker::verdict::Guarantee;
+use measure::limits::AFTER_FAILURE;
 use reports::suite::comparison::DifferenceKind;
 
 use super::{Job, Scheduler};
 use crate::builds::{BASE, BUILD_NAMES, NEW};
 use crate::comparable;
 use crate::harm::is_fault_in_any_release;
+use crate::id::DifferenceId;
 use crate::observation::{Observation, RunStatus};
 use crate::trial::{REQUESTS, Trial, Workload};
 
@@ -109,34 +112,43 @@ impl Scheduler<'_> {
         let [new, base] = pair;
         let name = trial.name();
         if let Some(failure) = base.unexplained_limit().or(base.unexplained_violation()) {
-            self.warn(format!("The base build fails {name}: "), &failure.text);
+            self.warn(
+                format!("The base build fails {name}: "),
+                &failure.text,
+                base,
+            );
         }
         // After an early crash, the scenario runs again to its end.
         if !trial.is_required || new.early_crash().is_some() && !trial.outlasts_crashes {
             return;
         }
-        let skipped = new.skipped_expectations as usize;
-        let cause = new.signals.iter().find(|(id, signal)| {
-            let is_shared = signal.known_bug.is_none() && base.value(id) == Some(1.0);
-            is_fault_in_any_release(id) && (is_shared || self.reason_to_accept(trial, id).is_some())
-        });
-        if skipped == 0 && new.is_whole() {
-            self.coverage.incomplete.retain(|(other, _)| other != name);
-        } else if let (1.., Some((_, failure))) = (skipped, cause) {
-            let start = format!("Not checked in {name}, after a failed step: ");
-            self.warn(start, &count(skipped, "later step"));
-            let incomplete = &mut self.coverage.incomplete;
-            if incomplete.iter().all(|(other, _)| other != name) {
-                incomplete.push((name.to_owned(), failure.text.clone()));
-            }
+        let incomplete = &mut self.coverage.incomplete;
+        if new.skipped_expectations > 0 && incomplete.iter().all(|(other, _)| other != name) {
+            let failures = new
+                .signals
+                .iter()
+                .filter(|(id, _)| is_fault_in_any_release(id));
+            let first = failures.min_by_key(|(id, _)| {
+                !id.is_violation_of(Guarantee::Limits)
+                    && !matches!(id, DifferenceId::StepFailure(_))
+            });
+            let text = first.map_or(AFTER_FAILURE, |(_, failure)| &failure.text);
+            incomplete.push((name.to_owned(), text.to_owned()));
+            let start = format!("After a failed step, a run of {name} did not check ");
+            self.warn(
+                start,
+                &count(new.skipped_expectations as usize, "later step"),
+                new,
+            );
         }
     }
 
-    /// Adds a warning, unless one has the same start.
-    fn warn(&mut self, start: String, rest: &str) {
+    /// Adds a warning about a run, unless one has the same start.
+    fn warn(&mut self, start: String, rest: &str, run: &Observation) {
         let warnings = &mut self.coverage.warnings;
         if !warnings.iter().any(|warning| warning.starts_with(&start)) {
-            warnings.push(format!("{start}{rest}."));
+            let citation = self.failed_runs.cite(run.dir.as_deref());
+            warnings.push(format!("{start}{rest}.{citation}"));
         }
     }
 

@@ -18,7 +18,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
 
+use checker::verdict::Exit;
 use reports::quoted;
+use reports::suite::Problem;
 use reports::suite::comparison::record::{Resolution, TimeUse};
 use reports::suite::comparison::{Comparison, Coverage, Difference, Effect, Status};
 use scenarios::stream::Stream;
@@ -32,7 +34,6 @@ use crate::agenda::Agenda;
 use crate::builds::{BASE, Builds, NEW};
 use crate::changes::Changes;
 use crate::comparable::is_comparable;
-use crate::conclusion::describe_cleared;
 use crate::evidence::{ErrorBudget, FALSE_ALARM_RATE};
 use crate::harm::{self, Severity};
 use crate::id::DifferenceId;
@@ -43,6 +44,7 @@ use crate::observation::Observation;
 use crate::suspect::{self, Suspect};
 use crate::trial::Trial;
 use crate::violations::BaseViolations;
+use crate::warnings::FailedRuns;
 
 /// The maximum number of suspected differences kept per trial, and of trials that wait for retests. The weakest are
 /// dropped.
@@ -72,6 +74,9 @@ pub(crate) struct Scheduler<'a> {
     /// The differences that are being retested, by the ID of the pair of runs that first showed them.
     investigations: BTreeMap<u64, Investigation>,
     ledger: Ledger,
+    failed_runs: FailedRuns<'a>,
+    /// The required scenarios of which a run of the new build has checked every expectation.
+    completed: BTreeSet<String>,
     budget: ErrorBudget,
     clock: Clock,
     noise: Noise,
@@ -104,6 +109,8 @@ impl<'a> Scheduler<'a> {
             comparisons: BTreeMap::new(),
             investigations: BTreeMap::new(),
             ledger: Ledger::default(),
+            failed_runs: FailedRuns::new(options),
+            completed: BTreeSet::new(),
             budget: ErrorBudget::default(),
             clock: Clock::new(options.start, options.time),
             noise: Noise::default(),
@@ -132,6 +139,24 @@ impl<'a> Scheduler<'a> {
             .map(|(_, found)| found)
             .filter(|found| open.contains(&found.id));
         self.reported().chain(sightings).cloned().collect()
+    }
+
+    pub(crate) fn open_failures(&self) -> Vec<Problem> {
+        let open = self.failed_runs.describe_open(&self.ledger).into_iter();
+        open.map(|(scenario, text)| Problem::new(Exit::Inconclusive, scenario, &text))
+            .collect()
+    }
+
+    pub(crate) fn result_so_far(&self) -> Comparison {
+        Comparison {
+            false_alarm_rate: FALSE_ALARM_RATE,
+            differences: self.progress(),
+            functions: self.changes.report(),
+            lines: self.changes.lines(),
+            coverage: self.coverage.clone(),
+            failures: self.ledger.all_entries(),
+            ..Comparison::default()
+        }
     }
 
     fn worst_regression(&self) -> Option<Severity> {
@@ -550,6 +575,9 @@ impl<'a> Scheduler<'a> {
             .skipped
             .retain(|(name, _)| !is_compared(name) && !coverage.searched.contains(name));
         coverage.scenarios.sort();
+        coverage
+            .incomplete
+            .retain(|(name, _)| !self.completed.contains(name));
         let unused = self.options.accepted.unused().join(", ");
         if !unused.is_empty() && !differences.iter().any(Difference::is_regression) {
             let warning = format!("These accepted differences did not occur: {unused}.");
@@ -559,8 +587,10 @@ impl<'a> Scheduler<'a> {
         coverage
             .warnings
             .splice(..0, self.changes.describe_compilers());
+        coverage
+            .warnings
+            .extend(self.failed_runs.finish(&self.ledger)?);
         let (runs, failures) = self.ledger.into_parts();
-        coverage.warnings.extend(describe_cleared(&failures));
         let mut time_uses: Vec<_> = self.time_uses.into_values().collect();
         time_uses.sort_by(|left, right| right.processor_seconds.total_cmp(&left.processor_seconds));
 

@@ -262,10 +262,17 @@ impl Scheduler<'_> {
             self.base_violations.record(&run);
         }
         let purpose = &pending.purpose;
-        self.ledger
-            .record(self.describe_run(&job, purpose.of_run(&job), purpose.window(), &run));
+        let record = self.describe_run(&job, purpose.of_run(&job), purpose.window(), &run);
+        let is_whole_plan =
+            job.trial.is_required && !record.is_variant && record.aimed_at.is_none();
+        if job.build == NEW && is_whole_plan && run.is_whole() && run.skipped_expectations == 0 {
+            self.completed.insert(record.scenario.clone());
+        }
+        self.failed_runs.add(&record, &mut run);
+        self.ledger.record(record);
         self.advance(&job, pending, run)?;
         self.drop_closed_windows()?;
+        self.failed_runs.prune(&self.ledger)?;
         self.update_deadlines();
         Ok(())
     }

@@ -1,8 +1,7 @@
 //! Executes a suite's runs in parallel, and records the result of each.
 //!
 //! A new violation is never retried, because a later pass would not disprove it. An inconclusive scenario is retried
-//! alone, since a busy machine is the usual cause. It is not retried if it reproduced the known bug that it is meant to
-//! reproduce, which can leave other checks inconclusive. A different bug does not make up for a missed one.
+//! alone, since a busy machine is the usual cause. A different bug does not make up for a missed one.
 //!
 //! Each parallel run needs 512 MiB of free memory, and waits until the disk has 800 MiB for it. A known bug's run is
 //! kept without the members' data directories, so that the artifact stays small. The nightly suite extends one of each
@@ -78,12 +77,17 @@ type Next<'a> = (Option<usize>, Cell<'a>);
 
 impl<'a> Work<'a> {
     pub fn run(&mut self) -> anyhow::Result<()> {
-        self.run_with(false)
+        self.run_with(false, &mut |_| {})
     }
 
     /// Like [`Self::run`]. With `covers_stages`, a scenario gets further runs until each of its stages has had its turn.
+    /// `save` gets the results so far whenever a run is kept, or changes its scenario's outcome.
     #[doc(hidden)]
-    pub fn run_with(&mut self, covers_stages: bool) -> anyhow::Result<()> {
+    pub fn run_with(
+        &mut self,
+        covers_stages: bool,
+        save: &mut dyn FnMut(&Suite),
+    ) -> anyhow::Result<()> {
         let planned = self.planned()?;
         let embedded = subject::resolve(EMBEDDED, &[], &mut |_| {})?;
         let scenario = scenarios::find(CONTROL.1)?;
@@ -140,7 +144,12 @@ impl<'a> Work<'a> {
         // There is nothing to repeat if the shard is empty or every scenario is skipped.
         let can_repeat = std::cell::Cell::new(!planned.is_empty());
         let of_alone = |number| alone.iter().map(move |index| usual(number, *index));
-        self.execute(Jobs::These(1), (0..runs).flat_map(of_alone), &can_repeat)?;
+        self.execute(
+            Jobs::These(1),
+            (0..runs).flat_map(of_alone),
+            &can_repeat,
+            save,
+        )?;
         let in_time = || can_repeat.get() && until.is_some_and(|until| Instant::now() < until);
         let further = (runs..).take_while(|_| in_time()).flat_map(of_all);
         let further = further.take_while(|_| in_time());
@@ -151,7 +160,7 @@ impl<'a> Work<'a> {
                 .map(|(number, index)| usual(number, index)),
         );
         if self.suite.ended.is_none() {
-            self.execute(jobs, all.chain(further), &can_repeat)?;
+            self.execute(jobs, all.chain(further), &can_repeat, save)?;
         }
 
         for number in 1..=FURTHER_RUNS {
@@ -166,7 +175,7 @@ impl<'a> Work<'a> {
                 }
             }
             self.board.all = self.board.finished + runs.len() as u64;
-            self.execute(Jobs::These(1), runs, &can_repeat)?;
+            self.execute(Jobs::These(1), runs, &can_repeat, save)?;
         }
         self.board.bar.finish_and_clear();
         tidy(self.out, self.scenarios);
@@ -233,11 +242,12 @@ impl<'a> Work<'a> {
         jobs: Jobs,
         runs: impl IntoIterator<Item = Next<'c>>,
         can_repeat: &std::cell::Cell<bool>,
+        save: &mut dyn FnMut(&Suite),
     ) -> anyhow::Result<()> {
         let execute = |(_, cell): &mut Next<'_>| outcome_of(cell);
         let end = run(jobs, self.out, runs, execute, |(index, cell), outcome| {
             match index {
-                Some(index) => self.record(index, &cell, outcome)?,
+                Some(index) => self.record(index, &cell, outcome, save)?,
                 None => record_control(outcome, &mut self.suite.control)?,
             }
             self.uploader.retry_if_due();
@@ -259,6 +269,7 @@ impl<'a> Work<'a> {
         index: usize,
         executed: &Cell<'_>,
         mut outcome: Outcome,
+        save: &mut dyn FnMut(&Suite),
     ) -> anyhow::Result<()> {
         let mut run = to_result(&outcome, executed);
         let mut bugs = outcome.story.iter().flat_map(|story| &story.bugs);
@@ -267,10 +278,10 @@ impl<'a> Work<'a> {
         if is_first_of_bug {
             run.story.clone_from(&outcome.story);
         }
-        if is_final_surprise(run.outcome) {
-            self.announce_failure(index, &outcome);
-        }
         let cell = &mut self.suite.cells[index];
+        let has_failed = is_final_surprise(run.outcome);
+        let is_first_failure = has_failed && !is_final_surprise(cell.outcome);
+        let earlier_outcome = cell.outcome;
         for bug in outcome.story.iter().flat_map(|story| &story.bugs) {
             if !cell.bugs.iter().any(|listed| listed.name == bug.name) {
                 cell.bugs.push(bug.clone());
@@ -281,9 +292,7 @@ impl<'a> Work<'a> {
         if let (true, Some(dir)) = (keep, &outcome.dir) {
             let within = dir.strip_prefix(self.out).unwrap_or(dir);
             run.dir = Some(within.display().to_string());
-            if is_final_surprise(run.outcome) {
-                self.uploader.send(dir, &cell.scenario);
-            } else if is_first_of_bug {
+            if is_first_of_bug {
                 // Preallocated WALs would add hundreds of megabytes to the artifact of a job that passes.
                 remove_data(dir)?;
             }
@@ -294,6 +303,15 @@ impl<'a> Work<'a> {
             cell.runs.push(run);
         }
         cell.outcome = suite::Cell::outcome_of(&cell.runs);
+        if keep || cell.outcome != earlier_outcome {
+            save(&self.suite);
+        }
+        if is_first_failure {
+            self.announce_failure(index, &outcome);
+        }
+        if has_failed && let Some(dir) = &outcome.dir {
+            self.uploader.send(dir, &self.suite.cells[index].scenario);
+        }
         self.board.show(&self.suite.cells, executed.subject, index);
         Ok(())
     }
@@ -301,9 +319,8 @@ impl<'a> Work<'a> {
     /// Announces a scenario's first failure on a store, unless the summary is about to follow.
     fn announce_failure(&self, index: usize, outcome: &Outcome) {
         let cell = &self.suite.cells[index];
-        let has_failed = is_final_surprise(cell.outcome);
         let is_last_run = self.until.is_none() && self.board.finished + 1 >= self.board.all;
-        if has_failed || is_last_run {
+        if is_last_run {
             return;
         }
         let mut line = format!(
@@ -412,7 +429,6 @@ fn to_result(outcome: &Outcome, cell: &Cell<'_>) -> Run {
         Exit::Holds => Rating::Passed,
         Exit::Known => Rating::Known,
         Exit::Violated | Exit::Liveness => Rating::New,
-        Exit::Inconclusive if outcome.is_explained && missing.is_empty() => Rating::Known,
         Exit::Inconclusive => Rating::Undecided,
         Exit::NothingRan => Rating::NotRun,
         _ => Rating::Failed,

@@ -32,7 +32,7 @@ const LONG: [&str; 12] = [
 const ESTIMATE_SEED: u64 = 0;
 
 /// Pairs every scenario with the index of every store. The longest scenarios come first, so that none runs alone at the
-/// end.
+/// end. Those that fixed bugs add to `smoke` come last.
 pub(crate) fn order(
     scenarios: &[Scenario],
     stores: usize,
@@ -41,9 +41,13 @@ pub(crate) fn order(
     for scenario in scenarios {
         let plan = scenarios::plan(scenario, ESTIMATE_SEED, &Overrides::default())?;
         let is_long = LONG.contains(&scenario.name.as_str());
-        timed.push((Reverse((is_long, plan.traffic.time_ms)), scenario));
+        let is_added = scenarios::smoke::is_added(&scenario.name);
+        timed.push((
+            (is_added, Reverse((is_long, plan.traffic.time_ms))),
+            scenario,
+        ));
     }
-    timed.sort_by_key(|&(duration, scenario)| (duration, &scenario.name, &scenario.title));
+    timed.sort_by_key(|&(rank, scenario)| (rank, &scenario.name, &scenario.title));
     let on_each_store = |(_, scenario)| (0..stores).map(move |store| (scenario, store));
     Ok(timed.into_iter().flat_map(on_each_store).collect())
 }

@@ -274,6 +274,16 @@ pub fn write(path: &Path, kind: OutputKind, content: &[u8]) -> anyhow::Result<()
     Output::create(path, kind, &[])?.write(content)
 }
 
+/// Like [`write`], but leaves a stream alone. If the new content cannot be written, as on a full disk, the old is removed.
+#[doc(hidden)]
+pub fn write_if_file(path: &Path, kind: OutputKind, content: &[u8]) -> anyhow::Result<()> {
+    let Destination::File(target) = Destination::resolve(path, kind)? else {
+        return Ok(());
+    };
+    write(path, kind, content)
+        .inspect_err(|_| drop(File::options().write(true).truncate(true).open(target)))
+}
+
 /// Writes a whole file in a directory that gauntlet created, replacing whatever has that name.
 pub fn write_own(path: &Path, content: &[u8]) -> anyhow::Result<()> {
     StagedFile::beside(path, 0o666)

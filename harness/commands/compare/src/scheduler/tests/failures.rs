@@ -234,8 +234,12 @@ fn a_known_bug_is_retested_although_no_further_trial_fits() {
 #[test]
 fn a_step_that_both_builds_fail_hides_no_expectation() {
     let simulation = Simulation::new("");
-    let mut failed = failed_run("step");
-    for (skipped, passes) in [(0, true), (1, false)] {
+    for (kind, skipped, passes) in [
+        ("step", 0, true),
+        ("step", 1, false),
+        ("listed bug", 1, false),
+    ] {
+        let mut failed = failed_run(kind);
         failed.skipped_expectations = skipped;
         let (comparison, unresolved) =
             simulation.conclude(|name, _| fail_if(name == "scenario-2", &failed));
@@ -445,4 +449,42 @@ fn a_named_scenario_that_the_base_did_not_run_is_listed_as_partly_checked() {
             .any(|(_, gap)| gap.starts_with("logs and measurements")),
         "{gaps:?}"
     );
+}
+
+#[test]
+fn a_warning_is_a_sentence_and_only_its_run_is_kept() {
+    let out = tempfile::tempdir().unwrap();
+    let simulation = Simulation {
+        time: None,
+        ..Simulation::new("")
+    };
+    let mut once = Some(Observation {
+        skipped_expectations: 1,
+        ..failed_run("step")
+    });
+    let (comparison, unresolved) = simulation.simulate(|job| {
+        let mut run = match (job.trial.name(), job.build) {
+            ("scenario-1", NEW) => once.take().unwrap_or_default(),
+            ("scenario-2", _) => failed_run("step"),
+            _ => Observation::default(),
+        };
+        let dir = out.path().join(format!("{}-{}", job.pair, job.build));
+        std::fs::create_dir_all(dir.join("members")).unwrap();
+        run.dir = Some(dir);
+        run
+    });
+    assert!(simulation.passes(&comparison, &unresolved));
+    let kept: Vec<_> = out
+        .path()
+        .read_dir()
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+        .collect();
+    assert_eq!(kept.len(), 1, "{kept:?}");
+    let text = failed_run("step").signals.pop_first().unwrap().1.text;
+    let expected = format!(
+        "The new build failed scenario-1 once, and passed its retests: {text}. Its run is {}",
+        kept[0].display()
+    );
+    assert_eq!(comparison.coverage.warnings.last(), Some(&expected));
 }

@@ -324,7 +324,7 @@ fn an_expectation_that_both_builds_fail_is_listed_with_what_it_hides() {
     );
     let expected = [
         "The base build fails scenario-2: GET /typo failed.",
-        "Not checked in scenario-2, after a failed step: 2 later steps.",
+        "After a failed step, a run of scenario-2 did not check 2 later steps.",
         "These accepted differences did not occur: log:absent.",
     ];
     assert_eq!(coverage.warnings, expected);

@@ -1,0 +1,141 @@
+//! Finds out why a step failed, from the requests and exits that were recorded while it ran.
+
+use checker::history::{
+    ErrorOrigin, FaultPhase, FaultRecord, ObservationRecord, Outcome, ProcessEventKind, Purpose,
+};
+use checker::run::Recorded;
+use runner::nemesis::is_unavailable;
+
+pub(crate) struct FailedStep<'a> {
+    pub(crate) step: usize,
+    pub(crate) action: &'a str,
+    pub(crate) detail: &'a str,
+    targets: &'a [String],
+    began: u64,
+    failed: u64,
+    observations: &'a [ObservationRecord],
+}
+
+impl<'a> FailedStep<'a> {
+    pub(crate) fn first(recorded: &'a Recorded) -> Option<Self> {
+        let mut starts = std::collections::BTreeMap::new();
+        recorded.faults.list.iter().find_map(|record| {
+            let FaultRecord::Fault {
+                step,
+                at,
+                action,
+                targets,
+                phase,
+                detail,
+            } = record
+            else {
+                return None;
+            };
+            let began = *starts.entry(step).or_insert(*at);
+            (*phase == FaultPhase::Failed).then(|| Self {
+                step: *step,
+                action,
+                detail,
+                targets,
+                began,
+                failed: *at,
+                observations: &recorded.observations.list,
+            })
+        })
+    }
+
+    /// Whether the store rejected the step's last request, which a busy machine does not cause.
+    pub(crate) fn was_rejected(&self) -> bool {
+        let requests = self.observations.iter().filter_map(|record| match record {
+            ObservationRecord::Asked(asked) if asked.purpose == Purpose::Nemesis => Some(asked),
+            _ => None,
+        });
+        let own = requests.filter(|asked| self.began <= asked.at && asked.until <= self.failed);
+        own.max_by_key(|asked| asked.until).is_some_and(|asked| {
+            matches!(&asked.outcome, Outcome::Error { origin: ErrorOrigin::Server, message, .. } if !is_unavailable(message))
+        })
+    }
+
+    /// Whether this member exited unexpectedly during the step, or had done so and the step needed it. A step without
+    /// targets may need any member.
+    pub(crate) fn met_exit_of(&self, member: &str) -> bool {
+        let is_needed = self.targets.is_empty() || self.targets.iter().any(|name| name == member);
+        let events = self.observations.iter().filter_map(|record| match record {
+            ObservationRecord::Process(event) if event.member == member => Some(event),
+            _ => None,
+        });
+        let last = events
+            .filter(|event| event.at <= self.failed)
+            .max_by_key(|event| event.at);
+        last.is_some_and(|event| {
+            !event.planned
+                && event.event != ProcessEventKind::Started
+                && (is_needed || self.began <= event.at)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use checker::history::{Asked, ClusterRequest, Request};
+    use checker::run::Records;
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    /// A step on m1 that begins at 10 and fails at 20.
+    fn record(observation: ObservationRecord) -> Recorded {
+        let faults = [(10, "begin"), (20, "failed")].map(|(at, phase)| {
+            json!({"type": "fault", "step": 0, "at": at, "action": "defragment", "targets": ["m1"], "phase": phase})
+        });
+        Recorded {
+            faults: Records::whole(from_value(json!(faults)).unwrap()),
+            observations: Records::whole(vec![observation]),
+            ..Recorded::default()
+        }
+    }
+
+    #[test]
+    fn only_a_decision_of_the_store_during_the_step_is_a_rejection() {
+        for (at, origin, message, expected) in [
+            (15, ErrorOrigin::Server, "request is too large", true),
+            (5, ErrorOrigin::Server, "request is too large", false),
+            (15, ErrorOrigin::Server, "request timed out", false),
+            (15, ErrorOrigin::NotSent, "no route", false),
+        ] {
+            let recorded = record(ObservationRecord::Asked(Asked {
+                id: 1,
+                at,
+                until: at + 1,
+                purpose: Purpose::Nemesis,
+                round: 0,
+                member: "m1".into(),
+                user: None,
+                request: Request::Cluster(ClusterRequest::Remove { id: 7 }),
+                outcome: Outcome::Error {
+                    origin,
+                    code: 2,
+                    message: message.into(),
+                },
+            }));
+            let failed = FailedStep::first(&recorded).unwrap();
+            assert_eq!(failed.was_rejected(), expected, "{at} {message}");
+        }
+    }
+
+    #[test]
+    fn an_exit_explains_only_a_step_that_met_it() {
+        for (member, at, expected) in [
+            ("m1", 5, true),
+            ("m2", 15, true),
+            ("m2", 5, false),
+            ("m1", 25, false),
+        ] {
+            let event = ProcessEventKind::Exited { code: 2 };
+            let exit = json!({"type": "process", "at": at, "member": member, "pid": 1, "event": event, "planned": false});
+            let recorded = record(from_value(exit).unwrap());
+            let failed = FailedStep::first(&recorded).unwrap();
+            assert_eq!(failed.met_exit_of(member), expected, "{member} {at}");
+        }
+    }
+}

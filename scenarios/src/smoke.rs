@@ -1,0 +1,41 @@
+//! The scenarios of `smoke`, the default suite. None needs root.
+//!
+//! Its core covers etcd's subsystems. The known-bug list adds the scenarios of each data bug that has a fix, so that the
+//! default job notices if such a bug comes back. Many of those need ptrace, so shards divide the core first, and only the
+//! core decides whether a comparison covered enough.
+
+use crate::bugs::{self, Severity};
+use crate::workloads;
+
+pub const CORE: [&str; 17] = [
+    "steady",
+    "random-kills",
+    "partitions",
+    "defrag-crash",
+    "auth-member-add",
+    "auth-member-crash",
+    "auth-stale-permissions",
+    "watch-progress",
+    "clients-leave",
+    "compact-space",
+    "retention",
+    "auth-admin",
+    "health-alarms",
+    "reconfig-learner",
+    "corrupt-periodic",
+    workloads::SMOKE[0],
+    workloads::SMOKE[1],
+];
+
+pub fn contains(name: &str) -> bool {
+    CORE.contains(&name) || is_added(name)
+}
+
+/// Whether the suite has this scenario only because it reproduces a fixed bug.
+pub fn is_added(name: &str) -> bool {
+    !CORE.contains(&name)
+        && bugs::record()
+            .iter()
+            .filter(|bug| !bug.is_users && bug.severity == Severity::Data && bug.releases.has_fix())
+            .any(|bug| bug.scenarios.iter().any(|scenario| scenario == name))
+}
