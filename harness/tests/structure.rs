@@ -106,8 +106,8 @@ fn modules_use_only_lower_layers() {
         ),
         (
             COMPARE,
-            "pacing builds id logs evidence accept origin reach function_fault harm changes sources trial observation noise comparable \
-             violations suspect ledger stories conclusion execution pursuit investigation agenda scheduler",
+            "pacing failed_step builds id logs evidence accept origin reach function_fault harm changes sources trial observation noise comparable \
+             violations suspect ledger warnings stories conclusion execution pursuit investigation agenda scheduler",
         ),
     ] {
         assert_eq!(upward_imports(&sources(src), order), [""; 0], "in {src}");
