@@ -108,6 +108,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
 
 fn run_job(args: &Args, suite: Suite, files: &mut JobFiles<'_>) -> anyhow::Result<Conclusion> {
     let start = files.start;
+    let mut uploader = Uploader::new(&args.upload.options(), args.shard)?;
     let out_dir = create_output_dir(&args.out)?;
     reports::artifact::offer(&out_dir, args.artifact.as_deref());
     output::check_in(&args.out, &publish::REPORT_FILES)?;
@@ -117,7 +118,6 @@ fn run_job(args: &Args, suite: Suite, files: &mut JobFiles<'_>) -> anyhow::Resul
         output::check_in(&args.out.join("hunt"), &hunt::STATE_FILES)?;
     }
     files.save(&suite);
-    let mut uploader = Uploader::new(&args.upload.options(), args.shard)?;
     args.known.read()?;
     if let Some(base) = &args.against {
         return against::main(args, base, suite, &out_dir, files, uploader);
