@@ -1,4 +1,7 @@
 //! Compares the members' hashes and compact revisions.
+//!
+//! Each member is hashed at every final revision that it has reached, so one that is behind does not limit the comparison of
+//! the others.
 
 use crate::verdict::{Finding, FindingKind, Gap};
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,7 +63,12 @@ pub(super) fn compare(
     // An active fault can hold up a compaction for any time, so earlier rounds prove nothing.
     let is_healed = run.boundary().is_none_or(|boundary| boundary.healed);
     let rounds = is_healed.then_some(&hashes[..]);
-    same_revision(rounds, &last, contents, findings);
+    same_revision(
+        rounds,
+        &at_final_revisions(&hashes, &last),
+        contents,
+        findings,
+    );
     if contents.pinned_at.is_some() {
         findings.not_judged(
             Gap::OtherSegment,
@@ -142,21 +150,39 @@ fn compacted(quiet: &StatusRounds<'_>, last: &BTreeMap<&str, Hash<'_>>, findings
     }
 }
 
+/// Each member's last hash of each revision at which any member was hashed last.
+fn at_final_revisions<'a>(all: &[Hash<'a>], last: &BTreeMap<&str, Hash<'a>>) -> Vec<Hash<'a>> {
+    let mut hashes = BTreeMap::new();
+    for hash in all.iter().filter(|hash| last.contains_key(hash.member)) {
+        if last.values().any(|other| other.revision == hash.revision) {
+            hashes.insert((hash.member, hash.revision), *hash);
+        }
+    }
+    hashes.into_values().collect()
+}
+
 fn same_revision(
     all: Option<&[Hash<'_>]>,
-    last: &BTreeMap<&str, Hash<'_>>,
+    last: &[Hash<'_>],
     contents: &FinalReads<'_>,
     findings: &mut Findings,
 ) {
     let mut comparable: BTreeMap<(i64, i64), BTreeMap<u32, Vec<Hash<'_>>>> = BTreeMap::new();
-    for hash in last.values() {
+    for hash in last {
         let groups = comparable
             .entry((hash.revision, hash.compacted))
             .or_default();
         groups.entry(hash.hash).or_default().push(*hash);
     }
-    let revisions: BTreeSet<_> = last.values().map(|hash| hash.revision).collect();
-    if revisions.len() > 1 {
+    let revisions: BTreeSet<_> = last.iter().map(|hash| hash.revision).collect();
+    let hashed: BTreeSet<_> = last.iter().map(|hash| hash.member).collect();
+    let is_common = |revision: &i64| {
+        last.iter()
+            .filter(|hash| hash.revision == *revision)
+            .count()
+            == hashed.len()
+    };
+    if revisions.len() > 1 && !revisions.iter().any(is_common) {
         let number = revisions.len();
         let title = format!("hashes were taken at {number} revisions and cannot all be compared");
         let why = "HashKV must be requested from every member at the same revision.";
@@ -238,17 +264,18 @@ fn report_difference(
 
 /// Whether the two members' hashes also differed in a round at least [`APART_NS`] earlier.
 fn difference_persisted(left: &Hash<'_>, right: &Hash<'_>, all: &[Hash<'_>]) -> bool {
-    let of = |member: &str, round: u32| {
-        all.iter()
-            .find(|hash| hash.member == member && hash.round == round)
+    let of = |member: &str, early: &Hash<'_>| {
+        all.iter().find(|hash| {
+            hash.member == member && (hash.round, hash.revision) == (early.round, early.revision)
+        })
     };
     let now = left.asked.at.min(right.asked.at);
     all.iter()
         .filter(|early| early.member == left.member)
         .any(|early| {
-            of(right.member, early.round).is_some_and(|peer| {
+            of(right.member, early).is_some_and(|peer| {
                 early.hash != peer.hash
-                    && (early.revision, early.compacted) == (peer.revision, peer.compacted)
+                    && early.compacted == peer.compacted
                     && early.asked.until.max(peer.asked.until) + APART_NS <= now
             })
         })

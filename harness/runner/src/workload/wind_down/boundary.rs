@@ -104,7 +104,7 @@ async fn compare_members(
     }
     readable.retain(|member| voters.contains(member));
     if !cluster.is_shared() && !lacks(plan, Feature::HashKv) {
-        read_hashes(admin, &readable, revision).await?;
+        read_hashes(admin, &[(revision, readable.clone())].into()).await?;
     }
     if healed && !lacks(plan, Feature::Membership) {
         for voter in &readable {

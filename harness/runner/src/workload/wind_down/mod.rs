@@ -6,6 +6,7 @@ mod leases;
 mod liveness;
 mod repair;
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use api::errors::{is_auth_failed, is_invalid_auth_token, is_permission_denied, is_user_empty};
@@ -295,13 +296,9 @@ pub async fn read_final_state(admin: &Admin, plan: &Plan, leases: &[i64]) -> any
     } else {
         wait_at_rest(admin, &members).await?
     };
-    let common = statuses
-        .iter()
-        .flatten()
-        .map(|status| status.header.revision)
-        .min();
-    if let Some(revision) = common.filter(|_| !lacks(plan, Feature::HashKv)) {
-        read_hashes(admin, &members, revision).await?;
+    let by_revision = members_by_revision(&members, &statuses);
+    if !lacks(plan, Feature::HashKv) {
+        read_hashes(admin, &by_revision).await?;
     }
     let voters = admin.cluster().voters().await;
     if !lacks(plan, Feature::Membership) {
@@ -343,11 +340,7 @@ pub async fn read_final_state(admin: &Admin, plan: &Plan, leases: &[i64]) -> any
             }
         }
     }
-    let has_diverged = statuses
-        .iter()
-        .flatten()
-        .any(|status| Some(status.header.revision) != common)
-        && (0..members.len()).all(|at| applied(at) == latest);
+    let has_diverged = by_revision.len() > 1 && (0..members.len()).all(|at| applied(at) == latest);
     if has_diverged && plan.store.kind != StoreKind::Command {
         commit_backends(admin, plan, &members).await?;
     }
@@ -378,22 +371,53 @@ fn retry_limit(admin: &Admin, usual: Duration) -> Duration {
     }
 }
 
+/// Each distinct final revision, with the members that may have reached it. The lowest alone would not do: it covers none of
+/// the other members' later writes, and they may have compacted it.
+fn members_by_revision(
+    members: &[String],
+    statuses: &[Option<StatusResponse>],
+) -> BTreeMap<i64, Vec<String>> {
+    let revisions = || {
+        statuses
+            .iter()
+            .map(|status| Some(status.as_ref()?.header.revision))
+    };
+    let with_members = |revision| {
+        let reached = members
+            .iter()
+            .zip(revisions())
+            .filter(|(_, own)| own.is_none_or(|own| own >= revision));
+        (
+            revision,
+            reached.map(|(member, _)| member.clone()).collect(),
+        )
+    };
+    revisions().flatten().map(with_members).collect()
+}
+
 /// Reads members' hashes, and reads them again a second later if they differ. A compaction in progress on one member
 /// makes them differ briefly.
-async fn read_hashes(admin: &Admin, members: &[String], revision: i64) -> anyhow::Result<()> {
+async fn read_hashes(
+    admin: &Admin,
+    by_revision: &BTreeMap<i64, Vec<String>>,
+) -> anyhow::Result<()> {
     for round in 0..HASH_ROUNDS {
-        let mut hashes = Vec::new();
-        for member in members {
-            let request = Request::Maintenance(MaintenanceRequest::HashKv { revision });
-            let outcome = admin
-                .ask(Purpose::ConvergenceHash, round, member, request)
-                .await?;
-            if let Some(Response::HashKv(answer)) = outcome.response() {
-                hashes.push((answer.hash, answer.compact_revision));
+        let mut are_equal = true;
+        for (&revision, members) in by_revision {
+            let mut hashes = Vec::new();
+            for member in members {
+                let request = Request::Maintenance(MaintenanceRequest::HashKv { revision });
+                let outcome = admin
+                    .ask(Purpose::ConvergenceHash, round, member, request)
+                    .await?;
+                if let Some(Response::HashKv(answer)) = outcome.response() {
+                    hashes.push((answer.hash, answer.compact_revision));
+                }
             }
+            hashes.dedup();
+            are_equal &= hashes.len() <= 1;
         }
-        hashes.dedup();
-        if hashes.len() <= 1 {
+        if are_equal {
             break;
         }
         if round + 1 < HASH_ROUNDS {
@@ -474,4 +498,21 @@ pub async fn enter(admin: &Admin, phase: Phase) -> anyhow::Result<()> {
     let record = ObservationRecord::Phase { at, phase };
     admin.recorder().observe(record).await?;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn members_are_hashed_at_each_final_revision_that_they_have_reached() {
+        let members = ["m1", "m2", "m3"].map(String::from);
+        let statuses = [9, 4, 9].map(|revision| {
+            let mut status = StatusResponse::default();
+            status.header.revision = revision;
+            Some(status)
+        });
+        let expected = [(4, members.to_vec()), (9, vec!["m1".into(), "m3".into()])];
+        assert_eq!(members_by_revision(&members, &statuses), expected.into());
+    }
 }
