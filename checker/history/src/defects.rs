@@ -43,6 +43,7 @@ symptoms! {
     DamagedDatabase "damaged-database" "a step had changed the content of its database";
     WrongResponse "wrong-response" "it gave a response that matches one of the bug's signatures";
     DroppedEntry "dropped-entry" "its database had writes that a forced start cut from its WAL, so new members lack them";
+    RejectedTokens "rejected-tokens" "it rejected the tokens that it had just issued";
 }
 
 impl DefectSymptom {
@@ -51,7 +52,11 @@ impl DefectSymptom {
     pub fn is_in_files(self) -> bool {
         !matches!(
             self,
-            Self::MissingPermissions | Self::DamagedDatabase | Self::WrongResponse | Self::Other
+            Self::MissingPermissions
+                | Self::RejectedTokens
+                | Self::DamagedDatabase
+                | Self::WrongResponse
+                | Self::Other
         )
     }
 }

@@ -68,9 +68,31 @@ fn skipped_rest(record: &FaultRecord) -> Option<&str> {
     .then_some(detail)
 }
 
+/// When a step first failed, or an expectation was first not met. The runner skips all later expectations.
+fn first_failure(run: &Run<'_>) -> Option<u64> {
+    let failed = run.all_faults().filter_map(|record| match record {
+        FaultRecord::Fault {
+            at,
+            phase: FaultPhase::Failed,
+            ..
+        } => Some(*at),
+        _ => None,
+    });
+    let observations = run.recorded.observations.list.iter();
+    let unmet = observations.filter_map(|record| match record {
+        ObservationRecord::Expectation(expectation) if !expectation.met => Some(expectation.at),
+        _ => None,
+    });
+    failed.chain(unmet).min()
+}
+
 fn skips_expectation_beyond(run: &Run<'_>, damaged: &Names) -> bool {
+    let Some(failed_at) = first_failure(run) else {
+        return false;
+    };
+    let skipped = run.unchecked_steps();
     run.recorded.faults.list.iter().any(|record| {
-        matches!(record, FaultRecord::Fault { detail, targets, .. }
-            if detail.ends_with(AFTER_FAILURE) && !targets.iter().all(|name| damaged.contains(name)))
+        matches!(record, FaultRecord::Fault { step, at, targets, .. }
+            if *at >= failed_at && skipped.contains_key(step) && !targets.iter().all(|name| damaged.contains(name)))
     })
 }

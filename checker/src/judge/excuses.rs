@@ -115,6 +115,17 @@ pub(super) fn of_records(run: &Run<'_>, needs_dropped_write: bool) -> Vec<Excuse
     for (member, since) in flipped(run) {
         excuses.extend(of_flipped_bits(run, member, since));
     }
+    excuses.extend(of_undone_writes(run));
+    excuses.extend(of_rollbacks(run));
+    if needs_dropped_write || has_stray_event(run) {
+        excuses.push(of_whole_run(Cause::DroppedWrite, Assumption::KnownWrites));
+    }
+    excuses
+}
+
+/// The excuses of the steps that may have undone committed writes.
+pub(super) fn of_undone_writes(run: &Run<'_>) -> Vec<Excuse<Cause>> {
+    let mut excuses = Vec::new();
     for damage in run.damage(FileChange::Unprotected) {
         let cause = Cause::UnprotectedChange(damage.member.clone());
         excuses.extend(of_damage(&cause, &damage));
@@ -127,10 +138,6 @@ pub(super) fn of_records(run: &Run<'_>, needs_dropped_write: bool) -> Vec<Excuse
             until: None,
             part: Part::Guarantees(Guarantee::ALL.to_vec()),
         });
-    }
-    excuses.extend(of_rollbacks(run));
-    if needs_dropped_write || has_stray_event(run) {
-        excuses.push(of_whole_run(Cause::DroppedWrite, Assumption::KnownWrites));
     }
     excuses
 }

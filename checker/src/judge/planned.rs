@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::history::{
     FaultAction, FaultPhase, FaultRecord, FileChange, How, ProcessEventKind, Request,
 };
-use crate::run::{Class, Run};
+use crate::run::{Class, Run, released};
 use crate::verdict::{Circumstances, Finding, constant_words};
 
 /// The number of failed steps whose messages are carried into later segments.
@@ -102,9 +102,7 @@ impl StepResults {
 #[doc(hidden)]
 pub fn failure_reason(detail: &str) -> &str {
     let first = detail.lines().next().unwrap_or_default();
-    first
-        .trim_end_matches(':')
-        .trim_end_matches("; its last log lines")
+    released::without_log_introduction(first.trim_end_matches(':'))
 }
 
 /// Whether the segment ends while faults may be active.

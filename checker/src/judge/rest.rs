@@ -4,12 +4,13 @@
 //! So none tries. The member is [left out](Run::records_without) from its damage on, and the checks run again. The violations
 //! that are gone belong to the cause of the damage, which is a known bug or a corrupted value. Those that remain do not.
 //!
-//! A damaged member's failed expectations belong to the bug too. So do its crashes, if the defect was recorded and no
-//! signature matches. Damage ends with a restore from a sound member; injected damage also ends when the database is
+//! A damaged member's failed expectations belong to the bug too. Its crashes do not: a crash must match a
+//! signature. Damage ends with a restore from a sound member; injected damage also ends when the database is
 //! replaced. Without etcd's `info` log, every member that joined or fell behind counts as having received a snapshot.
 //! If a bug loses the last writes of the whole cluster, only the responses from those writes to the restart are left
 //! out.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::errors::is_corrupt;
@@ -17,6 +18,7 @@ use api::errors::is_corrupt;
 use super::excuses::{self, Cause};
 use super::majority::withdraw_disproved_blame;
 use super::{OF_RESPONSES, Options, run_every_check};
+use crate::history::ProcessEventKind;
 use crate::history::words::{and, moment, verb};
 use crate::known::defects::{self, Occurrence};
 use crate::known::{
@@ -64,14 +66,19 @@ impl<'b> Source<'b> {
         }
     }
 
+    /// Whether one of these members was damaged when a finding's evidence arose.
+    fn has_part_in(&self, run: &Run<'_>, finding: &Finding, members: &Names) -> bool {
+        let mut damage = self.damage().iter();
+        damage.any(|damage| members.contains(&damage.member) && damage.has_part_in(run, finding))
+    }
+
     /// Whether a violation is on a damaged member, while it was damaged.
     fn covers(&self, violation: &Violation<'_>) -> bool {
         let is_explicable = match (violation.guarantee, self) {
             // A scenario's limits state how the store must react to injected damage.
             (Guarantee::Limits, Self::Injected(..)) => false,
             (Guarantee::Limits, Self::Bug(_)) => !violation.finding.members.is_empty(),
-            (Guarantee::ProcessStaysUp, Self::Injected(..)) => false,
-            (Guarantee::ProcessStaysUp, Self::Bug(occurrence)) => occurrence.defect.is_some(),
+            (Guarantee::ProcessStaysUp, _) => false,
             _ => true,
         };
         let covers = |damage: &Damage| {
@@ -104,7 +111,12 @@ impl<'b> Rest<'b> {
         bugs: &'b [KnownBug],
         whole: &[CheckReport],
     ) -> Self {
-        let recorded = defects::recorded(run, bugs).into_iter().map(Source::Bug);
+        let denials =
+            defects::of_denials(run, whole.iter().flat_map(CheckReport::violations), bugs);
+        let recorded = defects::recorded(run, bugs)
+            .into_iter()
+            .chain(denials)
+            .map(Source::Bug);
         let injected = excuses::corrupted_values(run).into_iter();
         let injected = injected.map(|(cause, damage)| Source::Injected(cause, damage));
         let mut rest = Self {
@@ -114,13 +126,17 @@ impl<'b> Rest<'b> {
         if !rest.sources.is_empty() {
             rest.judge(run, options);
         }
+        let undoing = excuses::of_undone_writes(run);
+        let is_undone =
+            |violation: &Violation<'_>| undoing.iter().any(|excuse| excuse.covers(violation));
         for _ in 0..SUSPICIONS_MAX {
             let mut findings = rest.findings(run, whole);
             findings.retain(|found| {
                 found.rejudged != Rejudged::Gone && found.guarantee != Guarantee::Recovers
             });
             let violations: Vec<_> = findings.iter().map(|found| found.violation(run)).collect();
-            let Some(occurrence) = defects::suspected(run, &violations, bugs, &rest.damage())
+            let Some(occurrence) =
+                defects::suspected(run, &violations, bugs, &rest.damage(), is_undone)
             else {
                 break;
             };
@@ -165,7 +181,6 @@ impl<'b> Rest<'b> {
 
     /// The violations of the whole run, and those that only the rest shows.
     pub(super) fn findings(&self, run: &Run<'_>, whole: &[CheckReport]) -> Vec<RejudgedFinding> {
-        let defective = self.defective_members();
         let mut findings = Vec::new();
         for report in whole {
             let guarantee = report.guarantee;
@@ -187,6 +202,7 @@ impl<'b> Rest<'b> {
             for (finding, rejudged) in remaining.chain(gone) {
                 let mut finding = finding.clone();
                 if rejudged == Rejudged::Gone {
+                    let defective = self.defective_members(run, &finding);
                     withdraw_disproved_blame(&mut finding, &defective);
                 }
                 findings.push(RejudgedFinding::new(run, guarantee, &finding, rejudged));
@@ -199,15 +215,29 @@ impl<'b> Rest<'b> {
     pub(super) fn owner(&self, run: &Run<'_>, violation: &Violation<'_>) -> Option<Owner<'_, 'b>> {
         let covering = self.sources.iter().find(|source| source.covers(violation));
         let source = match violation.rejudged {
-            Rejudged::Gone => covering.or(self.sources.first()),
+            Rejudged::Gone => self.closest(run, violation),
             Rejudged::Impossible => covering.or_else(|| self.acting_on_all(run, violation)),
             Rejudged::Remains => self.acting_on_all(run, violation),
         };
         Some(source?.owner())
     }
 
+    /// The damage of a member that a violation blames, or else cites, or else may depend on.
+    fn closest(&self, run: &Run<'_>, violation: &Violation<'_>) -> Option<&Source<'b>> {
+        let finding = violation.finding;
+        let blamed = finding.odd.iter().cloned().collect();
+        let cited = known::involved(run, finding);
+        self.sources.iter().min_by_key(|source| {
+            Reverse((
+                source.has_part_in(run, finding, &blamed),
+                source.has_part_in(run, finding, &cited),
+                source.covers(violation),
+            ))
+        })
+    }
+
     /// The damage that causes a violation on a sound member: a damaged leader expires the wrong leases, and nobody serves
-    /// without a quorum or after a CORRUPT alarm.
+    /// while the damaged members of a quorum are down, or after a CORRUPT alarm.
     fn acting_on_all(&self, run: &Run<'_>, violation: &Violation<'_>) -> Option<&Source<'b>> {
         let finding = violation.finding;
         let at = finding.at.unwrap_or(u64::MAX);
@@ -217,7 +247,7 @@ impl<'b> Rest<'b> {
             }
             (Guarantee::Live, Some(FindingKind::Unserved)) => {
                 damage.since <= at
-                    && (2 * self.sound_voters(run) <= run.roster().voters.len()
+                    && (self.is_quorum_down(run, at)
                         || run.ops.iter().any(|op| op.failed_with(is_corrupt)))
             }
             _ => false,
@@ -229,7 +259,12 @@ impl<'b> Rest<'b> {
     /// Returns the guarantees that only the damaged members keep from holding. If a check is inconclusive on the rest too,
     /// notes that in its report on the whole run.
     pub(super) fn settle(&self, run: &Run<'_>, whole: &mut [CheckReport]) -> BTreeSet<Guarantee> {
-        let has_sound_voter = self.sound_voters(run) > 0;
+        let lost = self.lost_members();
+        let has_sound_voter = run
+            .roster()
+            .voters
+            .iter()
+            .any(|voter| !lost.contains(*voter));
         let mut settled = BTreeSet::new();
         for report in whole.iter_mut().filter(|report| is_open(report)) {
             let Some(rest) = self.report(report.guarantee) else {
@@ -248,10 +283,20 @@ impl<'b> Rest<'b> {
         settled
     }
 
-    fn sound_voters(&self, run: &Run<'_>) -> usize {
-        let lost = self.lost_members();
-        let voters = run.roster().voters.into_iter();
-        voters.filter(|voter| !lost.contains(*voter)).count()
+    /// Whether so many damaged voters have exited that the others have no quorum.
+    fn is_quorum_down(&self, run: &Run<'_>, at: u64) -> bool {
+        let has_exited = |member: &str| {
+            let events = run
+                .all_processes()
+                .filter(|event| event.member == member && event.at <= at);
+            events
+                .last()
+                .is_some_and(|event| event.event != ProcessEventKind::Started)
+        };
+        let voters = run.roster().voters;
+        let mut down = self.lost_members();
+        down.retain(|member| voters.contains(member.as_str()) && has_exited(member));
+        2 * down.len() >= voters.len()
     }
 
     /// These bugs, of which those that have damaged a member can no longer explain a violation by their scenario.
@@ -276,11 +321,13 @@ impl<'b> Rest<'b> {
         })
     }
 
-    /// The members with a recorded defect, and those that copied it. Empty if any damage is only suspected.
-    fn defective_members(&self) -> Names {
+    /// The members whose recorded or copied defect can have caused a finding. Empty if any damage is only suspected.
+    fn defective_members(&self, run: &Run<'_>, finding: &Finding) -> Names {
         let is_proven = |source: &Source<'_>| matches!(source, Source::Bug(occurrence) if occurrence.defect.is_some());
         if self.sources.iter().all(is_proven) {
-            self.lost_members()
+            let mut damage = self.damage();
+            damage.retain(|damage| damage.until.is_none() || damage.has_part_in(run, finding));
+            damage.into_iter().map(|damage| damage.member).collect()
         } else {
             Names::new()
         }

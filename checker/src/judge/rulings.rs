@@ -60,7 +60,7 @@ pub(super) fn rule(
         Owner::Bug(cause) => Some(cause),
         Owner::Injected(_) => None,
     };
-    // A crash of a damaged member may still match the signature of another bug.
+    // A failed expectation of a damaged member may still match the signature of another bug.
     let attributions = known::attribute(run, violations, bugs, |violation| {
         violation.rejudged == Rejudged::Gone && bug_of_damage(violation).is_some()
     });
@@ -92,6 +92,7 @@ pub(super) fn rule(
         possible,
         ..Rulings::default()
     };
+    let undoing = excuses::of_undone_writes(run);
     let mut set_aside = BTreeSet::new();
     for (violation, attribution) in cases {
         if let (Some(cause), Attribution::Candidates(_)) = (bug_of_damage(violation), attribution) {
@@ -100,12 +101,16 @@ pub(super) fn rule(
             rulings.each.push(ruling);
             continue;
         }
-        // A violation that a bug of this run is known to cause stays attributed to it.
+        // A violation that a bug of this run is known to cause stays attributed to it. But once the plan has undone
+        // committed writes, a sound store's responses look like those of a bug that damages nothing.
+        let is_undone = undoing.iter().any(|excuse| excuse.covers(violation));
         let is_expected = attribution.excuses().iter().any(|excuse| {
             let bug = excuse.cause.bug;
             let has_occurred = matches!(attribution, Attribution::Matched(_))
                 || by_scenario.iter().any(|known| known.issue == bug.name);
-            has_occurred && bug.breaks.contains(&violation.guarantee)
+            has_occurred
+                && bug.breaks.contains(&violation.guarantee)
+                && (bug.damages_state() || !is_undone)
         });
         let ruling = match (excuse_for(violation), attribution) {
             (Some(cause), _) if !is_expected => {

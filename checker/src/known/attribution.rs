@@ -31,7 +31,7 @@ use super::signature::{Signature, SignatureMatch};
 use super::{defects, loss, preconditions};
 use crate::history::words::and;
 use crate::history::{DefectSymptom, FaultPhase, FaultRecord, Phase, Purpose};
-use crate::run::Run;
+use crate::run::{Run, released};
 use crate::verdict::{Finding, FindingKind, Guarantee, Kind, Known};
 
 /// A known bug of one of the run's releases.
@@ -75,6 +75,18 @@ impl KnownBug {
     pub(super) fn defect(&self) -> Option<(DefectSymptom, &Signature)> {
         let mut shows = self.shows.iter();
         shows.find_map(|signature| Some((signature.defect_symptom()?, signature)))
+    }
+
+    /// The symptom of the bug's defect, if a member that has it can have wrong data.
+    pub(super) fn damaging_defect(&self) -> Option<DefectSymptom> {
+        let (symptom, _) = self.defect()?;
+        (symptom != DefectSymptom::RejectedTokens).then_some(symptom)
+    }
+
+    /// Whether the bug has a defect, and the run would show it on this member.
+    fn can_show_defect(&self, run: &Run<'_>, member: &str) -> bool {
+        self.defect()
+            .is_some_and(|(symptom, _)| defects::can_show(run, symptom, member))
     }
 
     /// The kinds of finding that the bug is declared to cause, but that do not identify it.
@@ -179,7 +191,7 @@ pub(crate) type BugExcuse<'b> = Excuse<BugCause<'b>>;
 
 impl<'b> BugExcuse<'b> {
     /// A crash is never a consequence; it must match a signature itself.
-    fn of(cause: BugCause<'b>, members: Members, since: u64) -> Self {
+    pub(super) fn of(cause: BugCause<'b>, members: Members, since: u64) -> Self {
         let bug = cause.bug;
         let can_follow = |guarantee: &Guarantee| match guarantee {
             Guarantee::ProcessStaysUp => false,
@@ -248,10 +260,12 @@ pub(crate) fn possible_bugs(
     let depth = LazyCell::new(|| loss::depth(run, findings.iter().copied()));
     let mut bugs = bugs.to_vec();
     bugs.retain(|bug| bug.loses_max.is_none_or(|limit| *depth <= limit));
+    let members = every_member(run);
     for bug in &mut bugs {
-        if bug
-            .defect()
-            .is_some_and(|(symptom, _)| defects::can_show(run, symptom))
+        if bug.defect().is_some()
+            && members
+                .iter()
+                .all(|member| bug.can_show_defect(run, member))
         {
             bug.here = Frequency::Unknown;
         }
@@ -266,11 +280,20 @@ pub(crate) fn attribute<'b>(
     bugs: &'b [KnownBug],
     is_explained: impl Fn(&Violation<'_>) -> bool,
 ) -> Vec<Attribution<'b>> {
+    let tokens = defects::of_rejected_tokens(run, violations, bugs);
     let find_match = |violation: &Violation<'_>| {
         if is_explained(violation) {
             return None;
         }
-        matched_excuse(run, violation, bugs)
+        let matched = matched_excuse(run, violation, bugs);
+        // A defect is better evidence than its own bug's signatures, but does not rule out another bug.
+        let of_defect = tokens.iter().find(|excuse| {
+            excuse.explains(run, violation)
+                && matched
+                    .as_ref()
+                    .is_none_or(|other| other.cause.bug == excuse.cause.bug)
+        });
+        of_defect.cloned().or(matched)
     };
     let matches: Vec<_> = violations.iter().map(find_match).collect();
     let mut occurred = matched_earlier(run, bugs);
@@ -368,7 +391,7 @@ pub(super) struct BestMatch<'b> {
     since: u64,
 }
 
-/// The most specific signature that matches the violation. A bug with a defect competes only with the signatures that
+/// The most specific signature that matches the violation. A bug with a damaging defect competes only with the signatures that
 /// `is_eligible` selects.
 pub(super) fn best_match<'b>(
     run: &Run<'_>,
@@ -412,9 +435,9 @@ pub(super) fn best_match<'b>(
         .filter(|bug| bug.loses_max.is_none_or(|limit| depth <= limit))
         .flat_map(|bug| bug.signatures().map(move |signature| (bug, signature)))
         .filter(|(bug, signature)| !signature.what.is_empty() || bug.breaks.contains(&guarantee))
-        .filter(|(bug, signature)| bug.defect().is_none() || is_eligible(bug, signature))
+        .filter(|(bug, signature)| bug.damaging_defect().is_none() || is_eligible(bug, signature))
         .filter(|(bug, signature)| {
-            let is_own_defect = bug.here == Frequency::Always && bug.defect().is_some();
+            let is_own_defect = bug.here == Frequency::Always && bug.damaging_defect().is_some();
             is_own_defect || !(scenario_decides && signature.is_circumstantial())
         })
         .filter_map(|(bug, signature)| to_match(bug, signature))
@@ -495,6 +518,9 @@ fn exposure<'b>(run: &Run<'_>, bug: &'b KnownBug) -> Option<Excuse<&'b KnownBug>
             .filter_map(|signature| signature.after.first())
             .collect();
         for member in every_member(run) {
+            if released::has_defects(run) && bug.can_show_defect(run, &member) {
+                continue;
+            }
             let blame = Finding::default().accusing(&[&member]);
             for trigger in firsts
                 .iter()

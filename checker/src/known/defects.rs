@@ -3,6 +3,9 @@
 //! Such a bug is recognised by its defect, which the harness has recorded from one member's files or log. No violation is
 //! needed for that, and none is explained here: [`judge`](crate::judge) leaves out the damaged members and judges again.
 //!
+//! Two defects of a member's memory also show in its responses: missing permissions, if its log is not available, and rejected
+//! tokens. The latter leave its data intact, so that member stays judged, and the bug explains only what it `breaks`.
+//!
 //! Some runs cannot show a defect, because they are older or a member's files were not read. A violation that matches one of
 //! the bug's signatures then stands in for it, and every member that meets the preconditions counts as damaged.
 //!
@@ -15,17 +18,20 @@
 //! * the WAL cannot be replayed up to the consistent index, or changes accounts or alarms from there on.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
-use super::attribution::{BestMatch, BugCause, KnownBug, best_match};
+use api::errors::is_permission_denied;
+
+use super::attribution::{BestMatch, BugCause, BugExcuse, KnownBug, best_match};
 use super::excuse::Violation;
-use super::members::{every_member, logs_snapshots, with_copies};
+use super::members::{Members, every_member, logs_snapshots, with_copies};
 use super::preconditions::all_effects;
 use super::releases::Scope;
 use super::signature::Signature;
 use crate::history::words::moment;
-use crate::history::{DefectSymptom, Effect, EffectKind, ProcessEventKind, Response};
+use crate::history::{DefectSymptom, Effect, EffectKind, ProcessEventKind, Request, Response};
 use crate::run::{Damage, Op, Run, released};
-use crate::verdict::{Finding, Known};
+use crate::verdict::{Finding, FindingKind, Known};
 
 /// A known bug, with the damage that it has done.
 pub(crate) struct Occurrence<'b> {
@@ -54,6 +60,92 @@ pub(crate) fn recorded<'b>(run: &Run<'_>, bugs: &'b [KnownBug]) -> Vec<Occurrenc
         _ => None,
     };
     all_effects(run).iter().filter_map(occurrence).collect()
+}
+
+/// The occurrences that wrongly denied requests prove, on members whose log cannot show missing permissions.
+pub(crate) fn of_denials<'f, 'b>(
+    run: &Run<'_>,
+    findings: impl Iterator<Item = &'f Finding>,
+    bugs: &'b [KnownBug],
+) -> Vec<Occurrence<'b>> {
+    use FindingKind::{AuthRejected, Probe};
+    if !released::has_defects(run) {
+        return Vec::new();
+    }
+    let mut loads = BTreeSet::new();
+    for finding in
+        findings.filter(|finding| matches!(finding.finding_kind(), Some(Probe | AuthRejected)))
+    {
+        let cited = finding.cited().filter_map(|id| run.op(id));
+        for denial in cited.filter(|op| op.failed_with(is_permission_denied)) {
+            let member = denial.member;
+            let loaded = last_load(run, member, denial.ret.unwrap_or(denial.call));
+            // A process that has served the user has permissions, although they are wrong.
+            let has_served = run.ops.iter().any(|op| {
+                (op.member, op.user) == (member, denial.user)
+                    && matches!(op.request, Request::Put(_) | Request::Range(_))
+                    && (loaded..denial.call).contains(&op.latest())
+            });
+            let is_wrong = finding.members.iter().any(|named| named == member);
+            if is_wrong && !has_served && !logs_snapshots(run, member) {
+                loads.insert((loaded, member));
+            }
+        }
+    }
+    let occurrence =
+        |(loaded, member)| in_memory(run, bugs, member, loaded, DefectSymptom::MissingPermissions);
+    loads.into_iter().filter_map(occurrence).collect()
+}
+
+/// An excuse for each process that rejects its own tokens because of a known bug.
+pub(super) fn of_rejected_tokens<'b>(
+    run: &Run<'_>,
+    violations: &[Violation<'_>],
+    bugs: &'b [KnownBug],
+) -> Vec<BugExcuse<'b>> {
+    let excuse = |finding: &Finding| {
+        let member = finding.odd.first()?;
+        let at = finding.at?;
+        let loaded = last_load(run, member, at);
+        let cause = in_memory(run, bugs, member, loaded, DefectSymptom::RejectedTokens)?.cause;
+        Some(BugExcuse {
+            until: next_start(run, member, at),
+            ..BugExcuse::of(cause, Members::one(member), loaded)
+        })
+    };
+    violations
+        .iter()
+        .map(|violation| violation.finding)
+        .filter(|finding| finding.finding_kind() == Some(FindingKind::TokenRejected))
+        .filter_map(excuse)
+        .collect()
+}
+
+/// When a member last loaded its state into memory: at its start, or from a snapshot.
+fn last_load(run: &Run<'_>, member: &str, before: u64) -> u64 {
+    let snapshots = all_effects(run)
+        .iter()
+        .filter(|effect| effect.effect == EffectKind::ReceivedSnapshot && effect.member == member);
+    let loads = snapshots.map(|effect| effect.at).chain(starts(run, member));
+    loads.filter(|at| *at <= before).max().unwrap_or(0)
+}
+
+fn in_memory<'b>(
+    run: &Run<'_>,
+    bugs: &'b [KnownBug],
+    member: &str,
+    loaded: u64,
+    symptom: DefectSymptom,
+) -> Option<Occurrence<'b>> {
+    let effect = Effect::new(
+        loaded,
+        member,
+        EffectKind::Defect {
+            symptom,
+            entry: None,
+        },
+    );
+    of_defect(run, bugs, &effect, symptom, None)
 }
 
 fn of_defect<'b>(
@@ -235,7 +327,7 @@ fn suspected_damage(
     signature: &Signature,
     finding: &Finding,
 ) -> Vec<Damage> {
-    let Some((symptom, _)) = bug.defect() else {
+    let Some(symptom) = bug.damaging_defect() else {
         return Vec::new();
     };
     if symptom == DefectSymptom::DamagedDatabase {
@@ -259,20 +351,29 @@ fn suspected_damage(
     }
 }
 
-/// An occurrence for which one of these violations stands in, and that adds to the damage that is `known` so far.
+/// An occurrence for which one of these violations stands in, and that adds to the damage that is `known` so far. If
+/// a violation `is_undone`, a step that lost committed writes can have caused it, so it shows no defect but that step's own.
 pub(crate) fn suspected<'b>(
     run: &Run<'_>,
     violations: &[Violation<'_>],
     bugs: &'b [KnownBug],
     known: &[Damage],
+    is_undone: impl Fn(&Violation<'_>) -> bool,
 ) -> Option<Occurrence<'b>> {
     let is_new = |damage: &Damage| !known.iter().any(|other| other.contains(damage));
-    let matches = violations.iter().filter_map(|violation| {
+    let tokens = of_rejected_tokens(run, violations, bugs);
+    let unexplained = violations
+        .iter()
+        .filter(|violation| !tokens.iter().any(|excuse| excuse.covers(violation)));
+    let matches = unexplained.filter_map(|violation| {
         let damage_of = |bug: &KnownBug, signature: &Signature| {
             suspected_damage(run, bug, signature, violation.finding)
         };
         let is_eligible = |bug: &KnownBug, signature: &Signature| {
-            signature.describes(violation.finding) && damage_of(bug, signature).iter().any(is_new)
+            signature.describes(violation.finding)
+                && (!is_undone(violation)
+                    || bug.damaging_defect() == Some(DefectSymptom::DamagedDatabase))
+                && damage_of(bug, signature).iter().any(is_new)
         };
         let BestMatch {
             signature, cause, ..
@@ -291,12 +392,11 @@ pub(crate) fn suspected<'b>(
     )
 }
 
-/// Whether the run has a record of every defect with this symptom.
-pub(super) fn can_show(run: &Run<'_>, symptom: DefectSymptom) -> bool {
-    match symptom {
-        DefectSymptom::WrongResponse | DefectSymptom::DamagedDatabase => released::has_defects(run),
-        _ => every_member(run)
-            .iter()
-            .all(|member| unrecorded_since(run, symptom, member, 0).is_none()),
+/// Whether the run would show this defect of a member.
+pub(super) fn can_show(run: &Run<'_>, symptom: DefectSymptom, member: &str) -> bool {
+    if symptom.is_in_files() {
+        unrecorded_since(run, symptom, member, 0).is_none()
+    } else {
+        released::has_defects(run)
     }
 }

@@ -8,6 +8,7 @@ use api::flags::Flags;
 use api::release::Release;
 
 use super::{ApiArea, Run};
+use crate::history::parse_duration;
 use crate::verdict::{Guarantee, RuleOff};
 
 /// A condition on the store or its configuration.
@@ -88,6 +89,8 @@ optional_rules! {
     RootAccessListed Permitted "the root role lists access to all keys" [Since(&[V3_6])];
     PermissionRanges Permitted "invalid ranges are not granted" [Since(&[Release::new(3, 5, 8)])];
     WatchDenials Permitted "causes of denied watches" [Since(&[V3_6])];
+    FreshTokens AuthConsistent "new tokens are accepted"
+        [OwnCluster, Unless(has_short_lived_tokens, "signed tokens may expire within a second")];
     MemberChanges Membership "lists and errors fit the changes" [OwnCluster];
     MemberDetails Membership "errors, learners and attributes" [Area(A::Members)];
     LinearizableLists Membership "linearizable member lists" [Since(&[V3_5])];
@@ -113,6 +116,13 @@ optional_rules! {
     EtcdCounters Headers "versions, page sizes and terms of writes" [Etcd];
     HashCompactions Headers "compact revisions of hashes" [RecordedCompactions, EmptyAtStart];
     LockKeys Locks "responses fit the history of their keys" [WholeKeyValues];
+}
+
+/// A JWT's expiry is rounded down to a whole second.
+fn has_short_lived_tokens(flags: &Flags<'_>) -> bool {
+    let options = flags.get("auth-token").unwrap_or_default().split(',');
+    let mut ttls = options.filter_map(|option| option.strip_prefix("ttl="));
+    ttls.any(|ttl| !parse_duration(ttl).is_ok_and(|ttl| ttl.as_secs() >= 2))
 }
 
 impl Need {

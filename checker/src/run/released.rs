@@ -116,6 +116,11 @@ pub fn reason_not_checked(record: &FaultRecord) -> Option<&str> {
     detail.strip_prefix("not checked: ")?.split("; ").next()
 }
 
+/// A failed step's reason without the words with which early releases introduced a member's log.
+pub(crate) fn without_log_introduction(reason: &str) -> &str {
+    reason.trim_end_matches("; its last log lines")
+}
+
 /// Whether this is the first note of a run of `gauntlet test`, before format 1.11.
 pub fn is_note_of_test(record: &ObservationRecord) -> bool {
     matches!(record, ObservationRecord::Note { text, .. } if text.starts_with("Values are recorded as"))

@@ -182,6 +182,7 @@ finding_kinds! {
     "Consistency of auth" {
         Probe "probe" "a member allows or denies a request contrary to the user's permissions";
         Login "login" "a member rejects a login that other members accept";
+        TokenRejected "token-rejected" "a member rejects the tokens that it has just issued";
         Accounts "accounts" "members list different users or roles";
     }
     "Membership" {

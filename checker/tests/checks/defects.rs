@@ -1,15 +1,15 @@
 //! A bug with a defect is recognised by it, and explains only what is gone without the damaged members.
 
 use checker::history::{
-    DefectSymptom, Effect, EffectKind, FaultPhase, FaultRecord, ObservationRecord,
-    ProcessEventKind, Purpose,
+    DefectSymptom, Effect, EffectKind, Expectation, FaultPhase, FaultRecord, FileChange, FileEvent,
+    MaintenanceRequest, ObservationRecord, Outcome, ProcessEventKind, Purpose, Request, Response,
 };
 use checker::judge::{Options, damaged_members, judge};
 use checker::known::{Frequency, KnownBug, Signature};
-use checker::run::{About, Run};
+use checker::run::{About, Recorded, Run};
 use checker::segments::ends_run;
 use checker::verdict::{Exit, Finding, FindingKind, Guarantee, Judgement};
-use testkit::cluster::{ALL, End, Sim, get, put, status};
+use testkit::cluster::{ALL, DENIED, End, Sim, delete, get, put, status};
 
 use super::consequences::violation;
 use super::excuses::bug_after;
@@ -173,14 +173,28 @@ fn files_that_a_restore_replaces_have_no_defect() {
     for (action, exit) in [("kill", Exit::Known), ("restore", Exit::Violated)] {
         let mut sim = Sim::new();
         put_through_all(&mut sim);
-        step(&mut sim, action, "m1", FaultPhase::Begin, "");
+        step(&mut sim, action, "m1", FaultPhase::Begin);
         restart(&mut sim, "m1", Files::Unread);
-        step(&mut sim, action, "m1", FaultPhase::End, "");
+        step(&mut sim, action, "m1", FaultPhase::End);
         drop_write_on(&mut sim, &["m1"]);
         put_through_all(&mut sim);
         let judgement = judged(sim);
         assert_eq!(Exit::of(judgement.exit), exit, "{}", judgement.summary);
     }
+}
+
+#[test]
+fn a_loss_that_a_rollback_explains_does_not_stand_in_for_a_defect() {
+    let mut sim = diverged(Files::Unread);
+    let rollback = FileEvent::new(0, "m1", FileChange::Unprotected);
+    sim.observations.push(ObservationRecord::Files(rollback));
+    let mut bug = bug_with(DefectSymptom::LostEntry);
+    bug.here = Frequency::Unknown;
+    let judgement = judge_wrapped(&sim.finish(), vec![bug]);
+    assert_eq!(
+        (Exit::of(judgement.exit), judgement.known.len()),
+        (Exit::Inconclusive, 0)
+    );
 }
 
 #[test]
@@ -195,13 +209,16 @@ fn a_wrong_read_before_the_defect_is_new() {
 
 /// Judges a run of a wrapper script around etcd 3.5.1, whose only known bug has this symptom.
 fn judge_behind_wrapper(sim: Sim, symptom: DefectSymptom) -> Judgement {
-    let records = sim.finish();
-    let mut run = Run::of(&records, About::default());
+    judge_wrapped(&sim.finish(), vec![bug_with(symptom)])
+}
+
+fn judge_wrapped(records: &Recorded, bugs: Vec<KnownBug>) -> Judgement {
+    let mut run = Run::of(records, About::default());
     run.conformance.release = "3.5.1".into();
     run.conformance.format_minor = Some(13);
     run.conformance.has_own_command = true;
     let options = Options {
-        bugs: vec![bug_with(symptom)],
+        bugs,
         ..Options::default()
     };
     judge(&mut run, &options)
@@ -226,8 +243,8 @@ fn a_member_behind_a_wrapper_may_have_copied_the_damage_unless_its_log_would_say
     for (has_info_lines, exit) in [(false, Exit::Known), (true, Exit::Violated)] {
         let mut sim = diverged(Files::LostEntry);
         sim.ask(Purpose::Watchdog, 0, "m1", None, status(), End::Ok);
-        step(&mut sim, "kill", "m2", FaultPhase::Begin, "");
-        step(&mut sim, "kill", "m2", FaultPhase::End, "");
+        step(&mut sim, "kill", "m2", FaultPhase::Begin);
+        step(&mut sim, "kill", "m2", FaultPhase::End);
         restart(&mut sim, "m2", Files::Sound);
         if has_info_lines {
             record(&mut sim, "m2", EffectKind::LogsSnapshots);
@@ -288,18 +305,141 @@ fn a_majority_with_defects_does_not_make_the_sound_member_faulty() {
 }
 
 #[test]
-fn a_crash_belongs_to_the_bug_only_on_its_member_and_after_its_defect() {
+fn a_crash_of_a_damaged_member_is_new() {
     let sim = diverged(Files::LostEntry);
-    for (member, at, exit) in [
-        ("m1", sim.now, Exit::Known),
-        ("m1", 1, Exit::Violated),
-        ("m2", sim.now, Exit::Violated),
-    ] {
-        let crash = violation(FindingKind::Exit, member, at, None);
-        let seen = vec![(Guarantee::ProcessStaysUp, crash)];
-        let judgement = judged_with(diverged(Files::LostEntry), DefectSymptom::LostEntry, seen);
-        assert_eq!(Exit::of(judgement.exit), exit, "{member} at {at}");
+    let crash = violation(FindingKind::Exit, "m1", sim.now, None);
+    let seen = vec![(Guarantee::ProcessStaysUp, crash)];
+    let judgement = judged_with(sim, DefectSymptom::LostEntry, seen);
+    assert_eq!(
+        (Exit::of(judgement.exit), judgement.new),
+        (Exit::Violated, 1)
+    );
+}
+
+#[test]
+fn a_sound_member_must_serve_unless_a_damaged_majority_is_down() {
+    for (down, new) in [(0, 1), (1, 1), (2, 0)] {
+        let mut sim = diverged(Files::LostEntry);
+        restart(&mut sim, "m2", Files::LostEntry);
+        for member in &ALL[..down] {
+            sim.process(member, KILLED, true);
+        }
+        let hang = violation(FindingKind::Unserved, "m3", sim.tick(), None);
+        for member in &ALL[..down] {
+            sim.process(member, ProcessEventKind::Started, true);
+        }
+        let judgement = judged_with(sim, DefectSymptom::LostEntry, vec![(Guarantee::Live, hang)]);
+        assert_eq!(judgement.new, new, "{down} down: {}", judgement.summary);
     }
+}
+
+#[test]
+fn sound_members_are_compared_at_their_own_final_revision() {
+    for (is_compacted, m3_hash, exit) in [
+        (false, 1, Exit::Known),
+        (true, 1, Exit::Known),
+        (false, 2, Exit::Violated),
+    ] {
+        let mut sim = diverged(Files::LostEntry);
+        sim.liveness();
+        sim.statuses();
+        let low = sim.stores["m1"].revision;
+        for (member, revision, hash) in [
+            ("m1", low, 7),
+            ("m2", low, 8),
+            ("m3", low, 8),
+            ("m2", low + 1, 1),
+            ("m3", low + 1, m3_hash),
+        ] {
+            let request = Request::Maintenance(MaintenanceRequest::HashKv { revision });
+            let mut response = sim.respond(member, &request);
+            if let Response::HashKv(response) = &mut response {
+                response.hash = hash;
+            }
+            if !is_compacted || revision == sim.stores[member].revision {
+                sim.record(
+                    Purpose::ConvergenceHash,
+                    0,
+                    member,
+                    None,
+                    request,
+                    Outcome::Ok { response },
+                );
+            }
+        }
+        sim.contents();
+        sim.stop();
+        let judgement = judge_wrapped(&sim.records(), vec![bug_with(DefectSymptom::LostEntry)]);
+        assert_eq!(Exit::of(judgement.exit), exit, "{}", judgement.summary);
+    }
+}
+
+#[test]
+fn without_a_log_a_denied_probe_shows_missing_permissions_in_any_scenario() {
+    for here in [Frequency::Always, Frequency::Unknown] {
+        for (probe, is_known) in [(End::Error(DENIED), true), (End::Ok, false)] {
+            let mut sim = Sim::new();
+            drop_write_on(&mut sim, &["m3"]);
+            sim.liveness();
+            sim.allowed("m1", End::Ok);
+            sim.allowed("m2", End::Ok);
+            sim.allowed("m3", probe);
+            sim.judge_state();
+            let mut bug = bug_with(DefectSymptom::MissingPermissions);
+            bug.shows.remove(0);
+            bug.here = here;
+            let judgement = judge_wrapped(&sim.records(), vec![bug]);
+            let converges = judgement
+                .checks
+                .iter()
+                .find(|check| check.guarantee == Guarantee::Converges);
+            assert_eq!(converges.unwrap().findings[0].issue.is_some(), is_known);
+            assert_eq!(
+                judgement.known.len(),
+                usize::from(is_known),
+                "{}",
+                judgement.summary
+            );
+        }
+    }
+}
+
+#[test]
+fn unread_files_of_one_member_do_not_let_the_scenario_explain_another() {
+    let mut sim = diverged(Files::Sound);
+    sim.process("m2", ProcessEventKind::Exited { code: 0 }, true);
+    sim.process("m2", ProcessEventKind::Started, true);
+    assert_eq!(Exit::of(judged(sim).exit), Exit::Violated);
+}
+
+#[test]
+fn with_two_bugs_a_finding_gets_that_of_the_member_that_it_cites() {
+    let mut sim = Sim::new();
+    let symptom = DefectSymptom::MissingPermissions;
+    record(
+        &mut sim,
+        "m3",
+        EffectKind::Defect {
+            symptom,
+            entry: None,
+        },
+    );
+    // m3 decides a write of the same key, and so is a suspect too.
+    sim.put("m2", "k", "0");
+    sim.client("m3", None, delete("k"), ALL, End::Ok);
+    restart(&mut sim, "m1", Files::LostEntry);
+    sim.client("m2", None, put("k", "1"), &["m2", "m3"], End::Ok);
+    sim.put("m1", "k", "2");
+    let other = KnownBug {
+        name: "other".into(),
+        ..bug_with(symptom)
+    };
+    let judgement = judge_wrapped(
+        &sim.records(),
+        vec![other, bug_with(DefectSymptom::LostEntry)],
+    );
+    let named: Vec<_> = judgement.known.iter().map(|known| &known.issue).collect();
+    assert_eq!(named, ["ours"]);
 }
 
 #[test]
@@ -373,7 +513,7 @@ fn a_dropped_entry_damages_only_the_members_that_are_built_from_the_wal() {
     }
 }
 
-fn step(sim: &mut Sim, action: &str, member: &str, phase: FaultPhase, detail: &str) {
+fn step(sim: &mut Sim, action: &str, member: &str, phase: FaultPhase) {
     let at = sim.tick();
     sim.faults.push(FaultRecord::Fault {
         step: 0,
@@ -381,16 +521,35 @@ fn step(sim: &mut Sim, action: &str, member: &str, phase: FaultPhase, detail: &s
         action: action.into(),
         targets: vec![member.into()],
         phase,
-        detail: detail.into(),
+        detail: String::new(),
     });
 }
 
 #[test]
 fn an_expectation_that_is_skipped_on_a_sound_member_is_not_explained() {
-    for (member, exit) in [("m1", Exit::Known), ("m2", Exit::Inconclusive)] {
+    for (member, met, exit) in [
+        ("m1", false, Exit::Known),
+        ("m2", false, Exit::Inconclusive),
+        ("m2", true, Exit::Known),
+    ] {
         let mut sim = diverged(Files::LostEntry);
-        let detail = "not checked: an earlier step failed";
-        step(&mut sim, "expect", member, FaultPhase::End, detail);
+        let at = sim.tick();
+        let earlier = Expectation {
+            at,
+            step: 0,
+            member: "m1".into(),
+            subject: String::new(),
+            expected: String::new(),
+            observed: String::new(),
+            outcome: None,
+            met,
+        };
+        let why = String::new();
+        sim.observations.extend([
+            ObservationRecord::Expectation(earlier),
+            ObservationRecord::NotChecked { at, step: 0, why },
+        ]);
+        step(&mut sim, "expect", member, FaultPhase::End);
         let judgement = judged(sim);
         assert_eq!(Exit::of(judgement.exit), exit, "{}", judgement.summary);
     }
@@ -400,9 +559,9 @@ fn an_expectation_that_is_skipped_on_a_sound_member_is_not_explained() {
 fn a_restore_from_a_sound_member_ends_the_damage() {
     for (source, exit) in [("m1", Exit::Known), ("m2", Exit::Violated)] {
         let mut sim = diverged(Files::LostEntry);
-        step(&mut sim, "restore", source, FaultPhase::Begin, "");
+        step(&mut sim, "restore", source, FaultPhase::Begin);
         sim.stores.insert("m1", sim.stores["m2"].clone());
-        step(&mut sim, "restore", source, FaultPhase::End, "");
+        step(&mut sim, "restore", source, FaultPhase::End);
         put_through_all(&mut sim);
         read_stale_value(&mut sim, "m1");
         let judgement = judged(sim);

@@ -189,6 +189,18 @@ fn a_damaged_database_explains_no_loss_on_other_members() {
 }
 
 #[test]
+fn a_wrong_response_after_a_rollback_is_not_evidence_of_a_bug() {
+    for (at, exit) in [(5, Exit::Known), (15, Exit::Inconclusive)] {
+        let mut records = sound_run();
+        change_files(&mut records, "m1", 10, FileChange::Unprotected);
+        let seen = vec![(G::Watch, violation(K::Bookmarkable, "m2", at, None))];
+        let bugs = vec![bug(K::Bookmarkable, &[G::Watch])];
+        let judgement = judged(&records, About::default(), seen, bugs);
+        assert_eq!(Exit::of(judgement.exit), exit, "{}", judgement.summary);
+    }
+}
+
+#[test]
 fn files_that_are_put_back_end_the_excuses_since_their_copy() {
     for change in [FileChange::Unprotected, FileChange::DamagedDatabase] {
         for (copied_at, at, new) in [(5, 15, 0), (5, 25, 1), (12, 25, 0)] {

@@ -28,6 +28,7 @@ mod refused_has_no_effect;
 mod segmented;
 mod serializable;
 mod swaps;
+mod tokens;
 mod watch;
 
 use checker::checks;
