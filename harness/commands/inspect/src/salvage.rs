@@ -170,7 +170,8 @@ impl<'m> Inputs<'m> {
             wal_dir: wal_dir.as_deref(),
             evidence: &self.evidence(),
             wals: &Vec::from_iter(wals),
-            may_rebuild,
+            // A rebuild would lose the entries that the WAL has dropped.
+            may_rebuild: may_rebuild && self.source.dropped_entry.is_none(),
         })
     }
 

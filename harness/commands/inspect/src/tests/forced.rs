@@ -1,5 +1,7 @@
 //! A member from whose WAL `--force-new-cluster` has cut applied entries.
 
+use api::pb::etcdserverpb::request_op::Request::RequestPut;
+use api::pb::etcdserverpb::{Compare, RequestOp, TxnRequest, compare};
 use checker::history::{DefectSymptom, EffectKind};
 
 use super::*;
@@ -18,10 +20,11 @@ fn write_forced(dir: &Path, files: Files) -> Vec<PathBuf> {
     let mut wal = WalWriter::create(&wal_dir, 0xa1, files.cluster_id, 0).unwrap();
     wal.snapshot(0, 0).unwrap();
     for index in 1..=30 {
-        let request = InternalRequest {
+        let mut request = InternalRequest {
             put: Some(put(index)),
             ..Default::default()
         };
+        (files.rewrite)(index, &mut request);
         wal.request(2, index, request).unwrap();
         if [10, 20].contains(&index) {
             // The protobuf encoding of a removal of member 9, without a request ID.
@@ -78,4 +81,51 @@ fn a_later_defect_is_still_found() {
         },
     ];
     assert_eq!(crate::find_defects(&paths[0], false).unwrap(), expected);
+}
+
+#[test]
+fn a_salvage_keeps_the_dropped_writes_even_if_the_wal_reaches_the_same_revision() {
+    // Entries 25 and 26 write only on a member that lacks entry 10.
+    let rewrite = |index, request: &mut InternalRequest| {
+        if [25, 26].contains(&index) {
+            let is_absent = Compare {
+                key: put(10).key,
+                target_union: Some(compare::TargetUnion::Version(0)),
+                ..Default::default()
+            };
+            request.txn = Some(TxnRequest {
+                compare: vec![is_absent],
+                success: vec![RequestOp {
+                    request: request.put.take().map(RequestPut),
+                }],
+                failure: Vec::new(),
+            });
+        }
+    };
+    let dir = tempfile::tempdir().unwrap();
+    let paths = write_forced(
+        dir.path(),
+        Files {
+            lost: Some(25),
+            rejected: Some(26),
+            rewrite,
+            ..OLD
+        },
+    );
+    let found = releases::inspect_on(&paths, Some("3.5.16"));
+    assert!(found.bug.is_some(), "{found:?}");
+    let saved = dir.path().join("saved.db");
+    let files = crate::Files::find(&paths).unwrap();
+    crate::salvage_member(
+        &files,
+        &Options::default(),
+        fs::File::create_new(&saved).unwrap(),
+    )
+    .unwrap();
+    assert!(
+        fs::read(saved)
+            .unwrap()
+            .windows(3)
+            .any(|bytes| bytes == b"v10")
+    );
 }
