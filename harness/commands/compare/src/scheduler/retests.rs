@@ -167,12 +167,18 @@ impl Scheduler<'_> {
     }
 
     /// Whether a violation is confirmed, or a failure is still open after its first retests. The time limit then applies to
-    /// every run.
+    /// every run. Most of the suite starts late, so its violations get overtime while they repeat in every retest.
     pub(super) fn is_pass_ruled_out(&self) -> bool {
         self.worst_regression() == Some(Severity::Violation)
             || self.investigations.values().any(|investigation| {
                 investigation.suspects.iter().any(|suspect| {
-                    suspect.retests >= RECHECKS && self.rules_out_pass(investigation, suspect)
+                    let is_being_confirmed = investigation.trial.is_required
+                        && suspect.matches == suspect.retests
+                        && self.is_pursued(investigation, suspect)
+                        && self.clock.allows_overtime();
+                    suspect.retests >= RECHECKS
+                        && self.rules_out_pass(investigation, suspect)
+                        && !is_being_confirmed
                 })
             })
     }

@@ -488,3 +488,12 @@ fn a_warning_is_a_sentence_and_only_its_run_is_kept() {
     );
     assert_eq!(comparison.coverage.warnings.last(), Some(&expected));
 }
+
+#[test]
+fn a_steady_violation_in_the_suite_is_confirmed_however_late_it_runs() {
+    for simulation in simulations(&[Some(1), Some(10)]) {
+        let comparison = simulation
+            .compare(|name, build| violation_if((name, build) == ("scenario-4", NEW), "lost"));
+        assert!(comparison.differences[0].is_regression());
+    }
+}

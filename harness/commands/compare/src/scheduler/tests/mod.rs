@@ -698,13 +698,13 @@ fn a_gap_is_not_reported_if_another_pair_of_runs_is_complete() {
 }
 
 #[test]
-fn a_violation_ends_the_comparison_in_time_even_if_the_suite_does_not_fit() {
+fn a_rare_violation_ends_the_comparison_in_time_even_if_the_suite_does_not_fit() {
     let simulation = Simulation {
         time: Some(Duration::from_secs(5)),
         ..Simulation::new("")
     };
     let (comparison, unresolved) =
-        simulation.conclude(|_, build| violation_if(build == NEW, "lost"));
+        simulation.simulate(|job| violation_if(job.build == NEW && job.pair < 2, "lost"));
     assert_eq!(comparison.coverage.runs, 6);
     assert_eq!(open(&comparison).len(), 1);
     // The scenarios that never started are not a second reason.
