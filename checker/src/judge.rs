@@ -5,6 +5,7 @@
 //! and the exit code from all of these. `parts` merges the parts of a run.
 
 mod decision;
+mod defective;
 mod early_end;
 mod excuses;
 mod majority;
@@ -15,6 +16,8 @@ mod rest;
 mod rulings;
 pub(crate) mod summary;
 
+#[doc(hidden)]
+pub use self::defective::DefectiveMember;
 pub(crate) use self::early_end::shows_damage;
 pub use self::early_end::{AFTER_FAILURE, early_end};
 // Earlier names of the items in `crate::known`.
@@ -247,6 +250,7 @@ fn judge_reports(
             DAMAGED_MEMBERS.to_owned(),
             rest.describe(rulings.known.len() > 1),
         ));
+        listed.extend(rest.occurrences().flat_map(defective::to_options));
     }
 
     let decide_report = |report: &CheckReport| {

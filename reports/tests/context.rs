@@ -205,6 +205,7 @@ fn the_databases_decide_headline_proof_and_context_together() {
         .unwrap();
     converges.findings[0].kind = Some(Kind::new(FindingKind::Revision));
     converges.findings[0].odd = vec!["m2".into()];
+    converges.findings[0].members = vec!["m2".into()];
     let run = Run::of(&made.recorded, About::default());
     let (write, key, revision) = run
         .traffic()
@@ -227,15 +228,15 @@ fn the_databases_decide_headline_proof_and_context_together() {
     ] {
         // The majority blames m2.
         let databases = DatabaseEvidence {
-            faulty: vec!["m3".into()],
+            faulty: vec!["m1".into(), "m3".into()],
             write: Some(("m3".into(), wrong)),
         };
         let (story, _) = report_with(&made, Vec::new(), &databases);
-        assert_eq!(story.sentence, "m3 has different data from m1 and m2.");
+        assert_eq!(story.sentence, "m1 and m3 have different data from m2.");
         assert!(!story.about.contains("m2"), "{}", story.about);
         assert_eq!(
             story.context.unwrap().heading,
-            "What was different about m3"
+            "What was different about m1 and m3"
         );
         let proof = story.proof.unwrap();
         assert!(proof.lead.ends_with(lead), "{}", proof.lead);
@@ -249,7 +250,7 @@ fn the_databases_decide_headline_proof_and_context_together() {
     };
     assert_eq!(
         report_with(&made, Vec::new(), &databases).0.sentence,
-        "m1, m2 and m3 have different data from what the WAL yields."
+        "m1, m2 and m3 have different data."
     );
 }
 
@@ -342,4 +343,57 @@ fn a_pause_is_named_with_its_partition_and_its_end() {
         about.contains("paused at 4.00 s, while it was cut off, and resumed at 5.00 s."),
         "{about}"
     );
+}
+
+/// A run whose only violation is an inversion, in which m2's earlier response has the higher revision.
+fn inversion() -> Made {
+    let mut made = synthetic::defrag_crash();
+    made.judgement.checks.truncate(1);
+    let findings = &mut made.judgement.checks[0].findings;
+    findings.truncate(1);
+    findings[0].kind = Some(Kind::new(FindingKind::Inversion));
+    findings[0].issue = Some("etcd #14685".into());
+    made
+}
+
+#[test]
+fn a_response_is_marked_only_if_its_member_had_a_defect_at_that_time() {
+    for (until, expected) in [(None, &["m2"][..]), (Some(BACK), &[])] {
+        let mut made = inversion();
+        assert!(!report(&made, Vec::new()).1.contains("message odd"));
+        let defect = serde_json::json!({"bug": "etcd #14685", "member": "m2", "since": KILL + 50 * MS, "until": until});
+        made.judgement
+            .options
+            .push(("defect.m2".into(), defect.to_string()));
+        let (story, page) = report(&made, Vec::new());
+        let marked = story
+            .proof
+            .unwrap()
+            .requests
+            .into_iter()
+            .filter(|request| request.odd);
+        let marked: Vec<_> = marked.map(|request| request.member).collect();
+        assert_eq!(marked, expected);
+        assert_eq!(story.odd, expected);
+        assert_eq!(page.contains("message odd"), until.is_none());
+    }
+}
+
+#[test]
+fn a_cut_of_several_links_is_named() {
+    for links in ["m4→m5, m4→m2", "m2↔m4, m4↔m5"] {
+        let mut made = inversion();
+        let observations = &mut made.recorded.observations.list;
+        observations.retain(|record| !matches!(record, ObservationRecord::Process(_)));
+        made.recorded.faults.list = vec![FaultRecord::Fault {
+            step: 0,
+            at: KILL,
+            action: "cut".into(),
+            targets: vec!["m4".into()],
+            phase: FaultPhase::End,
+            detail: links.into(),
+        }];
+        let about = report(&made, Vec::new()).0.about;
+        assert!(about.contains("The link from m4 to m2 was cut"), "{about}");
+    }
 }

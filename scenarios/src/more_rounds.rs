@@ -133,7 +133,7 @@ impl RoundGenerator {
         let first_client = ids.max().unwrap_or(0).min(CLIENT_ID_LIMIT) + 1;
         template.retain_clients(|member| member == "m1");
         template.rounds.clear();
-        template.drawn.clear();
+        template.clear_choices();
         Ok(Some(Self {
             more,
             template,

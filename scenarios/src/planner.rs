@@ -7,6 +7,7 @@ use checker::verdict::Guarantee;
 use toml::de::DeTable;
 
 use crate::cluster::{AuthPlan, UserPlan};
+use crate::compose::{COMPOSED, is_from_earlier_release};
 use crate::draft::Draft;
 use crate::error::{At, Error, Flaw, Problem};
 use crate::field::{Source, Table};
@@ -250,6 +251,9 @@ impl GeneratedPlan {
         let title = f.string("title");
         let issue = f.optional("issue").unwrap_or_default();
         let about = f.optional("about").unwrap_or_default();
+        if f.boolean(COMPOSED, is_from_earlier_release(&name, &title)) {
+            f.draft.note(COMPOSED, "true");
+        }
         f.draft.releases = releases(&mut f, overrides);
         let known = Guarantee::ALL.map(|guarantee| (guarantee.name(), guarantee));
         let tests = f

@@ -314,7 +314,7 @@ impl<'b> Rest<'b> {
         self.occurrences().any(|own| own.cause.bug.name == bug)
     }
 
-    fn occurrences(&self) -> impl Iterator<Item = &Occurrence<'b>> {
+    pub(super) fn occurrences(&self) -> impl Iterator<Item = &Occurrence<'b>> {
         self.sources.iter().filter_map(|source| match source {
             Source::Bug(occurrence) => Some(occurrence),
             Source::Injected(..) => None,

@@ -72,7 +72,7 @@ impl KnownBug {
     }
 
     /// The symptom of the bug's defect, and the signature with its preconditions.
-    pub(super) fn defect(&self) -> Option<(DefectSymptom, &Signature)> {
+    pub(crate) fn defect(&self) -> Option<(DefectSymptom, &Signature)> {
         let mut shows = self.shows.iter();
         shows.find_map(|signature| Some((signature.defect_symptom()?, signature)))
     }

@@ -204,7 +204,7 @@ fn of_defect<'b>(
 }
 
 /// Whether the whole cluster forgets its last writes. Its state is then right, as of an earlier time.
-fn is_loss(symptom: DefectSymptom) -> bool {
+pub(crate) fn is_loss(symptom: DefectSymptom) -> bool {
     matches!(
         symptom,
         DefectSymptom::LostWrites | DefectSymptom::UncommittedWrites

@@ -65,7 +65,7 @@ fn a_store_that_cannot_be_armed_is_killed_all_the_same() {
 fn is_found_only_in_3_5_1(bug: &str, scenario: &str) {
     Gauntlet::new().run_until_known(bug, &[scenario, "--store=etcd@3.5.1"]);
     for store in ["etcd@3.5.16", "etcd@3.4.23"] {
-        Gauntlet::new().run_sound(&[scenario, "--store", store, "--seed=1"]);
+        Gauntlet::new().run_without(bug, &[scenario, "--store", store, "--seed=1"]);
     }
 }
 

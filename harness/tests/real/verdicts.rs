@@ -80,7 +80,7 @@ fn issue_14685_is_found_in_3_5_1_explained_and_checked_again_offline() {
 fn issue_14685_is_fixed_in_3_5_16_and_was_never_in_3_4() {
     let gauntlet = Gauntlet::new();
     for store in ["etcd@3.5.16", "etcd@3.4.23"] {
-        gauntlet.run_sound(&["defrag-crash", "--store", store, "--seed=1"]);
+        gauntlet.run_without("14685", &["defrag-crash", "--store", store, "--seed=1"]);
     }
 }
 
@@ -90,7 +90,10 @@ fn issue_14685_is_fixed_in_3_5_16_and_was_never_in_3_4() {
 fn issue_13883_is_found_in_3_5_1_and_not_in_3_5_16() {
     let gauntlet = Gauntlet::new();
     gauntlet.run_until_known("13883", &["auth-stale-permissions", "--store=etcd@3.5.1"]);
-    gauntlet.run_sound(&["auth-stale-permissions", "--store=etcd@3.5.16", "--seed=1"]);
+    gauntlet.run_without(
+        "13883",
+        &["auth-stale-permissions", "--store=etcd@3.5.16", "--seed=1"],
+    );
 }
 
 #[test]
@@ -100,7 +103,10 @@ fn member_added_under_auth_rejects_tokens_in_3_5_1_and_not_in_3_5_16() {
     let line = gauntlet.run_until_known("13205", &["auth-member-add", "--store=etcd@3.5.1"]);
     let broken = line["broken"].as_array().unwrap();
     assert!(broken.contains(&"auth-consistent".into()), "{line}");
-    gauntlet.run_sound(&["auth-member-add", "--store=etcd@3.5.16", "--seed=1"]);
+    gauntlet.run_without(
+        "13205",
+        &["auth-member-add", "--store=etcd@3.5.16", "--seed=1"],
+    );
 }
 
 #[test]

@@ -8,7 +8,7 @@ use super::row::{Expected, Kind, Row, RowId, Severity, Tag};
 use super::watches::message_at;
 use crate::imported::marked_operation;
 use crate::recorded::{CITED_MAX, Recorded};
-use crate::story::{faulty_members, first_violation, wrong_response};
+use crate::story::{Blame, DatabaseEvidence, first_violation, wrong_response};
 use crate::{Story, capital, clip};
 
 /// The maximum number of lines, keys and revisions kept of one finding.
@@ -62,20 +62,16 @@ fn impossible(
     recorded: &Recorded<'_>,
     guarantee: Guarantee,
     finding: &Finding,
+    blame: &Blame,
     cited: &[&Op<'_>],
 ) -> Option<RowId> {
-    let faulty = faulty_members(recorded.report.judgement, finding);
-    if let Some(index) = wrong_response(guarantee, finding, &faulty, cited) {
+    if let Some(index) = wrong_response(guarantee, finding, blame, cited) {
         return Some(cited[index].id.into());
     }
     if guarantee != Guarantee::Linearizable {
         return None;
     }
-    if let Some(index) = marked_operation(finding, recorded.operations()) {
-        return Some(RowId::request(index as u64));
-    }
-    let returns = cited.iter().map(|op| (op.ret, RowId::from(op.id)));
-    returns.max().map(|(_, id)| id)
+    marked_operation(finding, recorded.operations()).map(|index| RowId::request(index as u64))
 }
 
 fn store_row<'a>(
@@ -87,10 +83,16 @@ fn store_row<'a>(
     let (cited, _) = recorded.cited(finding);
     let last_response = cited.iter().filter_map(|op| op.ret).max();
     let at = finding.at.or(finding.since).or(last_response);
-    let members = if finding.odd.is_empty() {
+    let blame = Blame::of(
+        recorded,
+        check.guarantee,
+        finding,
+        &DatabaseEvidence::default(),
+    );
+    let members = if blame.members.is_empty() {
         &finding.members
     } else {
-        &finding.odd
+        &blame.members
     };
     let mut row = Row::new(
         id,
@@ -116,13 +118,13 @@ fn store_row<'a>(
         row.severity = Severity::Error;
         let expected = cited
             .iter()
-            .filter_map(|op| expected(recorded, check, finding, &cited, op));
+            .filter_map(|op| expected(recorded, check, finding, &blame, &cited, op));
         let extra = row.extra();
         extra.expected = expected.collect();
         let mut blamed = extra.expected.iter().map(|expected| expected.of);
         let message = blamed.find(|id| id.0 == Kind::Watch);
         extra.impossible =
-            message.or_else(|| impossible(recorded, check.guarantee, finding, &cited));
+            message.or_else(|| impossible(recorded, check.guarantee, finding, &blame, &cited));
     }
     let extra = row.extra();
     extra.untimed = at.is_none();
@@ -162,11 +164,12 @@ fn expected(
     recorded: &Recorded<'_>,
     check: &CheckReport,
     finding: &Finding,
+    blame: &Blame,
     cited: &[&Op<'_>],
     op: &Op<'_>,
 ) -> Option<Expected> {
-    let is_faulty = |op: &Op<'_>| finding.odd.iter().any(|name| name == op.member);
-    if !finding.odd.is_empty() && !is_faulty(op) {
+    let is_faulty = |op: &Op<'_>| blame.members.iter().any(|name| name == op.member);
+    if blame.is_known() && !is_faulty(op) {
         return None;
     }
     // Only the harness's probes are sent to members that must be in the same state.

@@ -100,7 +100,7 @@ pub(super) struct Extra {
     pub(super) untimed: bool,
     pub(super) cites: Vec<RowId>,
     pub(super) expected: Vec<Expected>,
-    /// The cited response that is wrong or, if any of them may be, that is impossible after the others.
+    /// The cited response that is wrong, if that is known.
     pub(super) impossible: Option<RowId>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) placement: Option<Placement>,

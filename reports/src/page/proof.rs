@@ -39,16 +39,6 @@ fn picture(
     label: &dyn Fn(&Request) -> String,
 ) -> Markup {
     let is_counterexample = guarantee == Guarantee::Linearizable.name();
-    // If any of the responses may be the wrong one, the last is impossible after the others.
-    let is_undecided = is_counterexample && proof.requests.iter().all(|request| !request.odd);
-    let last = proof.requests.iter().max_by_key(|request| request.until);
-    let mark = |request: &Request| {
-        if request.odd {
-            Some("wrong")
-        } else {
-            (is_undecided && Some(request) == last).then_some("impossible")
-        }
-    };
     let lanes = proof.members();
     let columns = proof.columns();
     let orders: Vec<_> = columns
@@ -69,7 +59,7 @@ fn picture(
                         @for name in &lanes {
                             div {
                                 @for request in column.iter().filter(|request| request.member == *name) {
-                                    (message(request, &label(request), mark(request)))
+                                    (message(request, &label(request)))
                                 }
                             }
                         }
@@ -126,11 +116,11 @@ fn arrow(lanes: &[&str], earlier: &Request, later: &Request) -> Markup {
 }
 
 /// Renders a request and its response, linked to its bar in the timeline.
-fn message(request: &Request, label: &str, mark: Option<&str>) -> Markup {
+fn message(request: &Request, label: &str) -> Markup {
     html! {
-        p.message.odd[mark.is_some()] {
+        p.message.odd[request.odd] {
             small { b { (printable(&request.member)) " " } (label) } " "
-            @if let Some(mark) = mark { em { (mark) } " " }
+            @if request.odd { em { "wrong" } " " }
             @match request.operation {
                 Some(id) => button type="button" data-request=(id) title="Show it in the timeline" { (printable(&request.text)) },
                 None => span { (printable(&request.text)) },

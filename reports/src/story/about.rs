@@ -79,10 +79,12 @@ fn locate(recorded: &Recorded<'_>, violation: &Violation<'_>, headline: &str) ->
             .any(|span| span.was_done() && span.from <= end);
     let members = and(&violation.members);
     let place = match violation.proof.as_ref().and_then(Proof::wrong_response) {
-        Some(_) if violation.check.guarantee == Guarantee::Watch => {
+        Some(_)
+            if violation.check.guarantee == Guarantee::Watch && violation.damaged_at.is_none() =>
+        {
             format!("One such watch was on {members}")
         }
-        Some(_) => format!("The wrong response came from {members}"),
+        Some(request) => format!("The wrong response came from {}", request.member),
         None if violation.proof.is_some() => format!("The responses came from {members}"),
         None => format!("The violation was seen on {members}"),
     };
@@ -249,7 +251,7 @@ fn describe_lost_writes(finding: &Finding) -> Option<String> {
         FindingKind::Lost => {
             let (writes, are) = (facts.writes, verb(facts.writes, "is", "are"));
             let writes = count(writes, "acknowledged write");
-            format!("{writes} of {keys} {are} gone on {members}.")
+            format!("At least {writes} of {keys} {are} gone on {members}.")
         }
         FindingKind::Undeleted => {
             let keys = count(facts.keys, "deleted key");
@@ -338,8 +340,7 @@ pub(super) fn fix(report: &Report<'_>) -> (String, Vec<Bug>) {
     if let Some((_, finding)) = leading(judgement)
         && !finding.facts.releases.is_empty()
     {
-        let releases = printable(&and(&finding.facts.releases));
-        text.push(format!("Seen on {releases}."));
+        text.push(describe_releases(judgement, finding));
     }
     if planted.is_none() && !known.is_empty() {
         text.extend(checker::judge::damaged_members(judgement).map(printable));
@@ -429,6 +430,21 @@ fn describe_new(report: &Report<'_>, judgement: &Judgement, fixed: &[Bug]) -> St
     } else {
         "Matches no known bug's signature.".into()
     }
+}
+
+/// Names the releases behind a finding, in a run with several. Damage survives an upgrade.
+fn describe_releases(judgement: &Judgement, finding: &Finding) -> String {
+    let seen_on = &finding.facts.releases;
+    let origin = judgement
+        .known
+        .iter()
+        .filter(|known| Some(&known.issue) == finding.issue.as_ref())
+        .map(|known| &known.release)
+        .find(|release| !release.is_empty() && !seen_on.contains(release));
+    printable(&match origin {
+        Some(release) => format!("It arose on {release}."),
+        None => format!("Seen on {}.", and(seen_on)),
+    })
 }
 
 /// Says why a run with only known bugs is inconclusive. The reason that most checks share is the likeliest cause.

@@ -1,6 +1,7 @@
 //! Names the event after which a member went wrong: "m1 was killed at 2.48 s, just after defragmentation".
 //!
-//! The event is the last fault on that member before the violation. That is an observation, not a proof of the cause.
+//! The event is the last fault on that member before its recorded defect, or else before the violation. That is an
+//! observation, not a proof of the cause.
 //! A kill is rarely enough to break a member, so the sentence also says what the member was doing.
 
 use checker::history::words::printable;
@@ -49,14 +50,8 @@ pub(super) fn before(
         .iter()
         .filter(is_concerned)
         .filter_map(|member| {
-            last_event(
-                recorded,
-                member,
-                window_start(violation, since),
-                since,
-                logs,
-            )
-            .or_else(|| last_cut_link(recorded, member, since))
+            last_event(recorded, member, violation, since, logs)
+                .or_else(|| last_cut_link(recorded, member, since))
         })
         .filter(|event| is_blamed || since.saturating_sub(event.until) <= RECENT_NS)
         .max_by_key(|event| event.from)
@@ -82,20 +77,23 @@ fn window_start(violation: &Violation<'_>, since: u64) -> u64 {
 fn last_event(
     recorded: &Recorded<'_>,
     member: &str,
-    window_start: u64,
+    violation: &Violation<'_>,
     since: u64,
     logs: &[LogEntry],
 ) -> Option<Event> {
+    let window_start = window_start(violation, since);
+    let latest = violation.damaged_at.unwrap_or(since);
     let spans: Vec<_> = recorded
         .faults
         .iter()
         .filter(|span| span.from <= since && span.state != FaultState::Skipped)
+        .filter(|span| span.from <= latest || span.trigger.is_some())
         .filter(|span| span.action == "compact" || span.targets.iter().any(|name| name == member))
         .collect();
     let exit = recorded
         .run
         .processes()
-        .filter(|event| event.member == member && event.at <= since)
+        .filter(|event| event.member == member && event.at <= latest)
         .filter(|event| event.event != ProcessEventKind::Started && event.is_planned())
         .last();
     // A hit that kills can be recorded after the exit, so hits count only if nothing else happened.
@@ -165,8 +163,11 @@ fn last_cut_link(recorded: &Recorded<'_>, member: &str, since: u64) -> Option<Ev
         .rev()
         .filter(|span| span.kind() == Some(FaultAction::Cut) && span.from <= since);
     cuts.find_map(|span| {
-        let (sender, receiver) = span.details.first()?.split_once('→')?;
-        (receiver == member).then(|| Event {
+        let links = span.details.first()?.split(", ");
+        let (sender, _) = links
+            .flat_map(directions)
+            .find(|(_, receiver)| *receiver == member)?;
+        Some(Event {
             from: span.from,
             until: span.until,
             sentence: format!(
@@ -175,6 +176,14 @@ fn last_cut_link(recorded: &Recorded<'_>, member: &str, since: u64) -> Option<Ev
             ),
         })
     })
+}
+
+/// The sender and the receiver of each direction of a recorded link: `m1→m2` or `m1↔m2`.
+fn directions(link: &str) -> Vec<(&str, &str)> {
+    match link.split_once('↔') {
+        Some((first, second)) => vec![(first, second), (second, first)],
+        None => link.split_once('→').into_iter().collect(),
+    }
 }
 
 /// What a step does to its target, such as "was paused". `None` if it is not a fault.

@@ -8,7 +8,8 @@ use checker::verdict::{CheckReport, Finding, FindingKind, Guarantee, Judgement, 
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Crash, DatabaseEvidence, FailedStep, Proof, Story, crashes, failed_steps, proof, sentence,
+    Blame, Crash, DatabaseEvidence, FailedStep, Proof, Story, crashes, failed_steps, proof,
+    sentence,
 };
 use crate::grouped;
 use crate::recorded::Recorded;
@@ -110,14 +111,9 @@ impl Guarantees {
     pub(crate) fn extent(&self, name: &str) -> String {
         match self.lost_writes.iter().max() {
             Some(most) if name == Guarantee::Durable.name() => {
-                // The groups may lack some of the same writes.
-                let bound = if self.lost_writes.len() > 1 {
-                    "at least "
-                } else {
-                    ""
-                };
+                // A lost write that was overwritten is not counted.
                 let noun = verb(*most as usize, "write", "writes");
-                format!(" ({bound}{} acknowledged {noun} missing)", grouped(*most))
+                format!(" (at least {} acknowledged {noun} missing)", grouped(*most))
             }
             _ => String::new(),
         }
@@ -144,7 +140,10 @@ fn check(judgement: &Judgement, guarantee: Guarantee, verdict: Verdict) -> Optio
         .find(|check| check.guarantee == guarantee && check.verdict == verdict)
 }
 
-fn violations(judgement: &Judgement, guarantee: Guarantee) -> impl Iterator<Item = &Finding> {
+pub(super) fn violations(
+    judgement: &Judgement,
+    guarantee: Guarantee,
+) -> impl Iterator<Item = &Finding> {
     check(judgement, guarantee, Verdict::Violated)
         .into_iter()
         .flat_map(|check| &check.findings)
@@ -154,13 +153,13 @@ fn violations(judgement: &Judgement, guarantee: Guarantee) -> impl Iterator<Item
 /// Names the finding's known bug if the headline is about another cause.
 fn prove(recorded: &Recorded<'_>, finding: &Finding) -> Option<Proof> {
     let judgement = recorded.report.judgement;
-    let faulty = faulty_members(judgement, finding);
     let databases = DatabaseEvidence::default();
+    let blame = Blame::of(recorded, Guarantee::Linearizable, finding, &databases);
     let mut proof = proof::of(
         recorded,
         Guarantee::Linearizable,
         finding,
-        &faulty,
+        &blame,
         &databases,
     )?;
     let (_, headline) = sentence::leading(judgement)?;
@@ -170,23 +169,6 @@ fn prove(recorded: &Recorded<'_>, finding: &Finding) -> Option<Proof> {
         proof.lead += &format!(" This is {issue}, which does not explain the headline.");
     }
     Some(proof)
-}
-
-/// The members that a finding blames or, if it blames none, those of its members that are known to have diverged.
-pub(crate) fn faulty_members(judgement: &Judgement, finding: &Finding) -> Vec<String> {
-    if !finding.odd.is_empty() {
-        return finding.odd.clone();
-    }
-    let has_diverged = |member: &&String| {
-        violations(judgement, Guarantee::Converges)
-            .any(|divergence| divergence.issue == finding.issue && divergence.odd.contains(member))
-    };
-    finding
-        .members
-        .iter()
-        .filter(has_diverged)
-        .cloned()
-        .collect()
 }
 
 /// The linearizability violation that cites the fewest requests, preferably one with the headline's cause.

@@ -66,7 +66,7 @@ pub(crate) fn explanation<'a>(recorded: &Recorded<'a>) -> &'a [String] {
     sentence::leading(recorded.report.judgement).map_or(&[], |(_, finding)| &finding.explanation)
 }
 
-/// Any of several operations may be wrong. One is marked only if the order ends at it before the others have returned.
+/// The operation at which the order ends is marked.
 fn prove(finding: &Finding, operations: &[Operation]) -> Option<Proof> {
     let mut requests: Vec<_> = finding
         .operations
@@ -84,7 +84,7 @@ fn prove(finding: &Finding, operations: &[Operation]) -> Option<Proof> {
     };
     requests.drain(..count.saturating_sub(REQUESTS_MAX));
     let marked = marked_operation(finding, operations).map(|index| index as u64);
-    for request in requests.iter_mut().rev().skip(1) {
+    for request in &mut requests {
         request.odd = request.operation == marked;
     }
     Some(Proof::new(lead, requests))

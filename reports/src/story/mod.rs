@@ -16,6 +16,7 @@
 //! [`Story::parts`] splits these texts at the names of diverged members and known bugs, for highlighting.
 
 mod about;
+mod blame;
 mod context;
 mod crashes;
 mod divergence;
@@ -37,12 +38,13 @@ use checker::verdict::{Guarantee, Judgement, Verdict};
 use scenarios::plan::{Action, Plan, StoreKind};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use blame::Blame;
 pub use context::{Context, ContextEvent, Relevance};
 pub use crashes::{Crash, CrashKind, Landing, Operation};
 pub use divergence::{DatabaseEvidence, WrongWrite};
 pub use failed_steps::FailedStep;
 pub use guarantees::Guarantees;
-pub(crate) use guarantees::{NOT_LINEARIZABLE, faulty_members, first_violation};
+pub(crate) use guarantees::{NOT_LINEARIZABLE, first_violation};
 pub(crate) use proof::wrong_response;
 pub use proof::{Proof, Request};
 pub use raft::{RaftState, RaftStates};

@@ -8,6 +8,7 @@ use checker::run::Op;
 use checker::verdict::{Finding, FindingKind, Guarantee, Kind};
 use serde::{Deserialize, Serialize};
 
+use super::blame::{Blame, response_time};
 use super::divergence::{self, DatabaseEvidence};
 use super::requests::{Focus, SHORT, describe, refusal, sender};
 use super::violation::is_different_data;
@@ -106,13 +107,14 @@ pub(super) fn of(
     recorded: &Recorded<'_>,
     guarantee: Guarantee,
     finding: &Finding,
-    odd: &[String],
+    blame: &Blame,
     databases: &DatabaseEvidence,
 ) -> Option<Proof> {
     // The records of a finding from an earlier segment are not at hand.
     if finding.cited().next().is_none() && finding.at.is_some_and(|at| at < recorded.start) {
         return None;
     }
+    let odd = &blame.members;
     let proof = match guarantee {
         _ if is_different_data(guarantee, finding) => {
             divergence::prove(recorded, finding, odd, databases)
@@ -123,10 +125,10 @@ pub(super) fn of(
             divergence::prove(recorded, finding, odd, databases)
         }
         Guarantee::Converges => from_final_status(recorded, finding, odd),
-        Guarantee::AuthConsistent => from_auth_probes(recorded, finding),
+        Guarantee::AuthConsistent => from_auth_probes(recorded, finding, odd),
         _ => None,
     };
-    let mut proof = proof.or_else(|| cited(recorded, guarantee, finding, odd))?;
+    let mut proof = proof.or_else(|| cited(recorded, guarantee, finding, blame))?;
     proof.requests.sort_by_key(|request| request.from);
     Some(proof)
 }
@@ -171,7 +173,7 @@ pub(super) fn user_of(asked: &Asked) -> Option<&str> {
 }
 
 /// Proves inconsistent auth with every member's response to the same request.
-fn from_auth_probes(recorded: &Recorded<'_>, finding: &Finding) -> Option<Proof> {
+fn from_auth_probes(recorded: &Recorded<'_>, finding: &Finding, odd: &[String]) -> Option<Proof> {
     let cited_probes: Vec<_> = cited_probes(recorded, finding).collect();
     let first = cited_probes.first()?;
     let same = |req: &&Asked| req.request.kind() == first.request.kind();
@@ -206,7 +208,7 @@ fn from_auth_probes(recorded: &Recorded<'_>, finding: &Finding) -> Option<Proof>
     };
     let requests = cited_probes.iter().map(|req| {
         let text = format!("{question}: {}", refusal(&req.outcome));
-        asked(req, text, finding.odd.contains(&req.member))
+        asked(req, text, odd.contains(&req.member))
     });
     let lead = format!("{may}, whichever member is asked.");
     Some(Proof::new(lead, requests.collect()))
@@ -217,7 +219,7 @@ fn cited(
     recorded: &Recorded<'_>,
     guarantee: Guarantee,
     finding: &Finding,
-    odd: &[String],
+    blame: &Blame,
 ) -> Option<Proof> {
     let mut ops: Vec<_> = finding
         .cited()
@@ -283,10 +285,12 @@ fn cited(
         count: kind == Some(FindingKind::Count),
     };
     let mut requests: Vec<_> = ops.iter().map(|op| of_op(op, focus)).collect();
-    let wrong = wrong_response(guarantee, finding, odd, &ops);
+    let wrong = wrong_response(guarantee, finding, blame, &ops);
+    let reported_watch = first_watch(&ops);
     for (index, (op, request)) in ops.iter().zip(&mut requests).enumerate() {
         request.odd = wrong == Some(index);
-        if let Some((at, did)) = watch_message(recorded, finding, op, request.odd) {
+        let is_reported = reported_watch == Some(index);
+        if let Some((at, did)) = watch_message(recorded, finding, op, is_reported) {
             request.text = format!("{}'s watch {did}", sender(op, focus));
             request.from = at;
             request.until = Some(at);
@@ -300,25 +304,24 @@ fn cited(
 pub(crate) fn wrong_response(
     guarantee: Guarantee,
     finding: &Finding,
-    odd: &[String],
+    blame: &Blame,
     ops: &[&Op<'_>],
 ) -> Option<usize> {
     use Guarantee as G;
     let kind = finding.kind.as_ref()?;
+    let is_faulty =
+        |op: &&Op<'_>| blame.covers(op.member, response_time(finding, op).unwrap_or(op.call));
     match guarantee {
-        G::Watch => ops
-            .iter()
-            .position(|op| matches!(op.request, history::Request::Watch(_))),
+        G::Watch if !blame.has_defects() => first_watch(ops),
         // A member's earlier response may be from before it became faulty.
-        G::Linearizable if !odd.is_empty() => (0..ops.len())
-            .filter(|index| odd.iter().any(|name| name == ops[*index].member))
-            .max_by_key(|index| ops[*index].ret),
-        _ if !odd.is_empty() => ops
-            .iter()
-            .rposition(|op| odd.iter().any(|name| name == op.member)),
+        G::Linearizable | G::Watch if blame.is_known() => (0..ops.len())
+            .filter(|index| is_faulty(&ops[*index]))
+            .max_by_key(|index| response_time(finding, ops[*index])),
+        _ if blame.is_known() => ops.iter().rposition(is_faulty),
         G::Linearizable => match kind.finding_kind()? {
-            FindingKind::DuplicateRevision | FindingKind::CompactedTwice => None,
-            FindingKind::Inversion => (0..ops.len()).max_by_key(|index| ops[*index].call),
+            FindingKind::DuplicateRevision
+            | FindingKind::CompactedTwice
+            | FindingKind::Inversion => None,
             _ => ops.iter().rposition(|op| {
                 op.request.kind() == kind.request && finding.members == [op.member]
             }),
@@ -333,6 +336,12 @@ pub(crate) fn wrong_response(
             .rposition(|op| op.ret.is_some() && op.ret == finding.at),
         _ => None,
     }
+}
+
+/// The index of the watch that a finding of the watch check is about.
+fn first_watch(ops: &[&Op<'_>]) -> Option<usize> {
+    ops.iter()
+        .position(|op| matches!(op.request, history::Request::Watch(_)))
 }
 
 /// Says why no order of two requests explains their revisions.
@@ -431,14 +440,14 @@ fn watch_message(
     recorded: &Recorded<'_>,
     finding: &Finding,
     op: &Op<'_>,
-    is_wrong: bool,
+    is_reported: bool,
 ) -> Option<(u64, String)> {
     let watch = recorded
         .run
         .watches
         .iter()
         .find(|watch| watch.op.id == op.id)?;
-    if is_wrong && !finding.facts.watch.is_empty() {
+    if is_reported && !finding.facts.watch.is_empty() {
         let did = finding
             .facts
             .watch

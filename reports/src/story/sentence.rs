@@ -7,6 +7,7 @@ use checker::history::{self, AuthRequest, EventKind, Phase, ProcessEventKind, Pu
 use checker::run::Op;
 use checker::verdict::{CheckReport, Finding, FindingKind, Guarantee, Judgement, Verdict};
 
+use super::blame::involved_members;
 use super::proof::user_of;
 use super::violation::{Violation, is_different_data};
 use crate::capital;
@@ -92,10 +93,10 @@ fn of_kind(
             None
         }
         Guarantee::Live => not_recovered(recorded, check),
-        Guarantee::AuthConsistent => auth(recorded, finding, &check.findings),
+        Guarantee::AuthConsistent => auth(recorded, finding),
         Guarantee::Converges => differ(recorded, violation, kind),
-        Guarantee::Durable => lost(finding, kind),
-        Guarantee::Linearizable => answers(recorded, finding, kind),
+        Guarantee::Durable => lost(violation, kind),
+        Guarantee::Linearizable => answers(recorded, violation, kind),
         Guarantee::RefusedHasNoEffect => refused(finding),
         // Verdicts before format 1.6 do not say what is missing.
         Guarantee::Watch if finding.facts.watch.is_empty() => None,
@@ -206,35 +207,48 @@ fn not_recovered(recorded: &Recorded<'_>, check: &CheckReport) -> Option<String>
     (!names.is_empty()).then(|| format!("{} {did}{wait} after {healed}.", and(names)))
 }
 
-fn auth(recorded: &Recorded<'_>, finding: &Finding, all: &[Finding]) -> Option<String> {
+fn auth(recorded: &Recorded<'_>, finding: &Finding) -> Option<String> {
     let member = sole_member(finding)?;
     let asked = finding.observations.first()?;
     let asked = recorded.run.asked().find(|request| request.id == *asked)?;
     let user = user_of(asked)?;
     let whose = printable(user);
-    let faulty: Vec<_> = all.iter().flat_map(|finding| finding.odd.clone()).collect();
-    let others = others(recorded, &faulty);
+    let others = other_members(recorded, finding, &finding.members);
+    let others_verb = |one, many| format!("{} {}", and(&others), verb(others.len(), one, many));
     let refusal = super::requests::refusal(&asked.outcome);
     Some(match asked.purpose {
         _ if refusal.contains("invalid auth token") => {
             format!("{member} rejects the tokens that it issues to {whose}.")
-        }
-        Purpose::Accounts => format!("{member} lists different users or roles from {others}."),
-        Purpose::AuthLogin => {
-            format!("{member} does not let {whose} log in, as {others} do.")
         }
         Purpose::AuthOutdated => {
             format!(
                 "{member} still accepts tokens that {whose} had before the password was changed."
             )
         }
-        _ if changed(recorded, user).is_some() => {
+        Purpose::AuthAllowed | Purpose::AuthDenied if changed(recorded, user).is_some() => {
             format!("{member} still enforces {whose}'s old permissions.")
         }
-        Purpose::AuthDenied => {
-            format!("{member} accepts a request from {whose} that {others} reject.")
+        _ if others.is_empty() => return None,
+        Purpose::Accounts => format!(
+            "{member} lists different users or roles from {}.",
+            and(&others)
+        ),
+        Purpose::AuthLogin => {
+            format!(
+                "{member} does not let {whose} log in, as {}.",
+                others_verb("does", "do")
+            )
         }
-        _ => format!("{member} rejects a request from {whose} that {others} accept."),
+        Purpose::AuthDenied => {
+            format!(
+                "{member} accepts a request from {whose} that {}.",
+                others_verb("rejects", "reject")
+            )
+        }
+        _ => format!(
+            "{member} rejects a request from {whose} that {}.",
+            others_verb("accepts", "accept")
+        ),
     })
 }
 
@@ -251,50 +265,34 @@ pub(super) fn changed<'a>(recorded: &Recorded<'a>, user: &str) -> Option<&'a his
     of_user.last()
 }
 
-pub(super) fn others(recorded: &Recorded<'_>, odd: &[String]) -> String {
-    and(other_members(recorded, odd))
-}
-
-fn other_members(recorded: &Recorded<'_>, odd: &[String]) -> Vec<String> {
-    let roster = recorded.run.roster();
-    let mut members: Vec<_> = roster.members().into_iter().collect();
-    // A history without observations has no member list.
-    if members.is_empty() {
-        members.clone_from(&recorded.members);
-    }
-    members.retain(|name| !odd.iter().any(|odd| odd == name));
-    members.into_iter().map(str::to_owned).collect()
+/// The members with which a finding compares the faulty ones.
+fn other_members(recorded: &Recorded<'_>, finding: &Finding, odd: &[String]) -> Vec<String> {
+    let mut members = involved_members(recorded, finding);
+    members.retain(|member| !odd.contains(member));
+    members
 }
 
 fn differ(recorded: &Recorded<'_>, violation: &Violation<'_>, kind: FindingKind) -> Option<String> {
-    let mut excluded = violation.odd.clone();
-    if recorded.run.boundary().is_some() {
-        // Faults may have kept members from being compared.
-        let is_unread = |name: &&&str| {
-            !recorded
-                .run
-                .asked_for(Purpose::ConvergenceContent)
-                .any(|asked| asked.member == **name && asked.outcome.response().is_some())
-        };
-        excluded.extend(
-            recorded
-                .members
-                .iter()
-                .filter(is_unread)
-                .map(ToString::to_string),
-        );
-    }
-    let others = other_members(recorded, &excluded);
-    let (is_everyone, others) = (others.is_empty(), and(others));
+    let finding = violation.finding;
     let is_data = |finding| is_different_data(Guarantee::Converges, finding);
-    if violation.odd.is_empty() {
-        return is_data(violation.finding).then(|| format!("{others} have different data."));
-    }
+    // The finding compares its `members` with the others that it cites. Either group may be the faulty one.
+    let compared = other_members(recorded, finding, &finding.members);
+    let others = if compared.is_empty() {
+        return None;
+    } else if violation.odd == finding.members {
+        and(compared)
+    } else if !is_data(finding) {
+        return None;
+    } else if violation.odd == compared {
+        and(&finding.members)
+    } else {
+        let members = and(involved_members(recorded, finding));
+        return Some(format!("{members} have different data."));
+    };
     let odd = and(&violation.odd);
     let has = verb(violation.odd.len(), "has", "have");
     let is = verb(violation.odd.len(), "is", "are");
     Some(match kind {
-        _ if is_everyone => format!("{odd} {has} different data from what the WAL yields."),
         FindingKind::Revision | FindingKind::Content => {
             format!("{odd} {has} different data from {others}.")
         }
@@ -306,10 +304,13 @@ fn differ(recorded: &Recorded<'_>, violation: &Violation<'_>, kind: FindingKind)
     })
 }
 
-fn lost(finding: &Finding, kind: FindingKind) -> Option<String> {
-    let odd = and(&finding.odd);
-    let has = verb(finding.odd.len(), "has", "have");
-    Some(match (kind, finding.odd.len(), finding.keys.len()) {
+fn lost(violation: &Violation<'_>, kind: FindingKind) -> Option<String> {
+    let finding = violation.finding;
+    let mut faulty = finding.odd.clone();
+    faulty.retain(|member| violation.odd.contains(member));
+    let odd = and(&faulty);
+    let has = verb(faulty.len(), "has", "have");
+    Some(match (kind, faulty.len(), finding.keys.len()) {
         (FindingKind::Lost, 0, 1) => "An acknowledged write is lost.".into(),
         (FindingKind::Lost, 0, _) => "Acknowledged writes are lost.".into(),
         (FindingKind::Lost, ..) => format!("{odd} {has} lost acknowledged writes."),
@@ -324,12 +325,18 @@ fn lost(finding: &Finding, kind: FindingKind) -> Option<String> {
     })
 }
 
-fn answers(recorded: &Recorded<'_>, finding: &Finding, kind: FindingKind) -> Option<String> {
-    if !finding.odd.is_empty() {
-        let others = others(recorded, &finding.odd);
+fn answers(
+    recorded: &Recorded<'_>,
+    violation: &Violation<'_>,
+    kind: FindingKind,
+) -> Option<String> {
+    let finding = violation.finding;
+    let others = other_members(recorded, finding, &violation.odd);
+    if !violation.odd.is_empty() && !others.is_empty() {
         return Some(format!(
-            "Responses from {} differ from those of {others}.",
-            and(&finding.odd)
+            "Responses from {} differ from those of {}.",
+            and(&violation.odd),
+            and(others)
         ));
     }
     let last = finding

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use checker::history::{Asked, CrashWindow, Response};
 use checker::verdict::{CheckReport, Finding, FindingKind, Guarantee, Verdict};
 
-use super::{DatabaseEvidence, Proof, proof, sentence};
+use super::{Blame, DatabaseEvidence, Proof, proof, sentence};
 use crate::recorded::Recorded;
 
 pub(super) struct Violation<'a> {
@@ -24,6 +24,8 @@ pub(super) struct Violation<'a> {
     pub(super) leader: Option<&'a str>,
     /// When the proof's wrong response arrived or, if a faulty member showed the same failure earlier, that time.
     pub(super) since: Option<u64>,
+    /// When the faulty member got its recorded defect. `since` is not earlier.
+    pub(super) damaged_at: Option<u64>,
     pub(super) proof: Option<Proof>,
     pub(super) crash_window: Option<&'a CrashWindow>,
 }
@@ -36,16 +38,12 @@ impl<'a> Violation<'a> {
             return None;
         }
         let finding = plainest_form(check, leading);
-        let mut odd = odd(recorded, check, finding);
-        // A replay of the WAL takes precedence over the majority. With auth, sound members reject entries too, so the
-        // replay alone does not decide.
-        if is_different_data(check.guarantee, finding)
-            && !databases.faulty.is_empty()
-            && !(odd.is_empty() && recorded.run.auth_was_on())
-        {
-            odd.clone_from(&databases.faulty);
+        let mut blame = Blame::of(recorded, check.guarantee, finding, databases);
+        if check.guarantee == Guarantee::Live && !blame.has_defects() {
+            blame.members = unavailable_minority(recorded, check);
         }
-        let proof = proof::of(recorded, check.guarantee, finding, &odd, databases);
+        let proof = proof::of(recorded, check.guarantee, finding, &blame, databases);
+        let odd = blame.members.clone();
         let wrong_response = proof.as_ref().and_then(Proof::wrong_response);
         let crash_states = recorded.run.crash_states();
         let crash_window = crash_states.and_then(|record| finding.crash_window(record));
@@ -59,6 +57,14 @@ impl<'a> Violation<'a> {
                 .into_iter()
                 .chain(proved_at)
                 .min(),
+        };
+        let damaged_at = match wrong_response {
+            Some(request) => {
+                blame.damaged_since(&request.member, proved_at.unwrap_or(request.from))
+            }
+            None => odd
+                .first()
+                .and_then(|member| blame.damaged_since(member, finding.at?)),
         };
         let leader = responsible_leader(recorded, finding);
         let members = if !odd.is_empty() {
@@ -78,7 +84,8 @@ impl<'a> Violation<'a> {
             odd,
             members,
             leader,
-            since,
+            since: since.max(damaged_at),
+            damaged_at,
             proof,
             crash_window,
         })
@@ -151,11 +158,8 @@ fn responsible_leader<'a>(recorded: &Recorded<'a>, finding: &Finding) -> Option<
     Some(name)
 }
 
-/// The faulty members. If a majority is unavailable, no single member is blamed.
-fn odd(recorded: &Recorded<'_>, check: &CheckReport, finding: &Finding) -> Vec<String> {
-    if check.guarantee != Guarantee::Live {
-        return finding.odd.clone();
-    }
+/// The members that did not recover. If a majority is unavailable, no single member is blamed.
+fn unavailable_minority(recorded: &Recorded<'_>, check: &CheckReport) -> Vec<String> {
     let mut odd: Vec<_> = check
         .findings
         .iter()
@@ -229,7 +233,7 @@ fn involves(finding: &Finding, members: &[String]) -> bool {
     named.iter().any(|member| members.contains(member))
 }
 
-/// Status is not atomic: its revision can lag its applied index by up to this many entries.
+/// Status is not atomic: its revision and its applied index can be up to this many entries apart.
 const SLACK: u64 = 64;
 
 /// The time from which a member's revision permanently differed from the others' at the same applied index. `None` if
@@ -253,7 +257,10 @@ fn diverged_at(recorded: &Recorded<'_>, member: &str) -> Option<u64> {
     }
     let differs = |(_, applied, revision): &&(u64, u64, i64)| {
         let before = others.range(..applied.saturating_sub(SLACK)).next_back();
-        let after = others.range(applied..).next();
+        let after = others
+            .range(applied.saturating_add(SLACK)..)
+            .next()
+            .or(others.range(applied..).next_back());
         before.is_some_and(|(_, other)| revision < other)
             || after.is_some_and(|(_, other)| revision > other)
     };

@@ -62,3 +62,20 @@ fn a_composed_scenario_is_valid_with_any_seed() {
     }
     assert_eq!(compose(3), compose(3));
 }
+
+#[test]
+fn a_title_makes_only_an_older_plan_composed() {
+    let plan_of = |fields: &str| {
+        let text = format!("title = '{TITLE}'\n{fields}");
+        let scenario = Scenario::parse("s.toml", &text).unwrap();
+        crate::plan(&scenario, 1, &Overrides::default()).unwrap()
+    };
+    let mut own = plan_of("name = 'own'");
+    assert!(!own.is_composed());
+    own.minor = 11;
+    assert!(own.is_composed());
+    assert!(plan_of("name = 'composed-7'").is_composed());
+    let mut marked = plan_of("name = 'own'\ncomposed = true");
+    marked.clear_choices();
+    assert!(marked.is_composed());
+}

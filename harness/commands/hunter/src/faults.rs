@@ -47,13 +47,14 @@ impl LiveSession<'_> {
         let micros = micros.and_then(|text| text.parse().ok()).unwrap_or(0);
         let member = format!("m{}", line.member);
         let nemesis = self.nemesis.clone();
-        self.shared.step(line.member, "kill").await?;
+        let step = self.shared.begin_step(&member, "kill").await?;
         lock(&self.shared.status).begin_crash();
         let kill = async {
             tokio::time::sleep(Duration::from_micros(micros)).await;
             nemesis.kill(&member).await
         };
         let (sent, killed) = join(self.send(requests), kill).await;
+        self.shared.end_step(step, killed.as_ref().err()).await?;
         lock(&self.shared.status).end_crash(killed.is_ok());
         lock(&self.shared.timed_out).clear();
         sent
@@ -76,17 +77,20 @@ impl LiveSession<'_> {
                 self.await_recovery(&member).await?;
             }
             Fault::Restart | Fault::Crash => {
-                self.shared.step(line.member, "kill").await?;
-                self.restart(&member).await?;
+                let step = self.shared.begin_step(&member, "kill").await?;
+                let killed = self.nemesis.kill(&member).await;
+                self.shared.end_step(step, killed.as_ref().err()).await?;
+                self.restart_after(killed, &member).await?;
             }
             _ if !status.can_spare_member() => {}
             Fault::Kill | Fault::Pause | Fault::Cut => {
-                let step = self.shared.step(line.member, fault.name()).await?;
+                let step = self.shared.begin_step(&member, fault.name()).await?;
                 let done = match fault {
                     Fault::Kill => self.nemesis.kill(&member).await,
                     Fault::Pause => self.nemesis.pause(&member).await,
-                    _ => self.isolate(step, &member).await,
+                    _ => self.isolate(step.number, &member).await,
                 };
+                self.shared.end_step(step, done.as_ref().err()).await?;
                 if done.is_err() {
                     lock(&self.shared.status).abort();
                     return Ok(());
@@ -161,11 +165,15 @@ impl LiveSession<'_> {
             Fault::Pause => "resume",
             _ => "heal_network",
         };
-        self.shared.step(number, ends).await?;
-        match fault {
-            Fault::Kill => cluster.restart(&member, None).await?,
-            Fault::Pause => return self.resume(number).await,
-            _ => cluster.heal_network(&member).await.map(|_| ())?,
+        let step = self.shared.begin_step(&member, ends).await?;
+        let healed = match fault {
+            Fault::Kill => cluster.restart(&member, None).await,
+            Fault::Pause => self.resume(number).await,
+            _ => cluster.heal_network(&member).await.map(|_| ()),
+        };
+        self.shared.end_step(step, healed.as_ref().err()).await?;
+        if healed.is_err() || fault == Fault::Pause {
+            return healed;
         }
         self.await_recovery(&member).await
     }
@@ -186,8 +194,17 @@ impl LiveSession<'_> {
     }
 
     pub(crate) async fn restart(&mut self, member: &str) -> anyhow::Result<()> {
+        let killed = self.nemesis.kill(member).await;
+        self.restart_after(killed, member).await
+    }
+
+    async fn restart_after(
+        &mut self,
+        killed: anyhow::Result<String>,
+        member: &str,
+    ) -> anyhow::Result<()> {
         let cluster = self.admin.cluster();
-        if self.nemesis.kill(member).await.is_err() {
+        if killed.is_err() {
             // The member had already exited, or the signal had no effect.
             lock(&self.shared.status).abort();
             return Ok(());

@@ -542,7 +542,13 @@ impl Cluster {
             member.is_running(),
             effects,
         );
-        let (lines, offset) = found.unwrap_or((Vec::new(), searched.offset));
+        let (lines, offset) = match found {
+            // A store on other machines may have no command that fetches its log.
+            Err(error) if self.is_remote() && error.kind() == std::io::ErrorKind::NotFound => {
+                (Vec::new(), searched.offset)
+            }
+            found => found.with_context(|| format!("cannot read {}", member.log().display()))?,
+        };
         // The lines of a remote member are fetched long after they were logged.
         let at = if self.is_remote() { 0 } else { now };
         member.searched = logs::LogPosition { offset, at };

@@ -131,11 +131,15 @@ pub(super) fn built_in_cases(seed: u64) -> impl Iterator<Item = Case> {
     })
 }
 
+pub(super) fn first_affected(bug: &Bug) -> Option<Store> {
+    let is_affected = |release: &&str| bug.releases.affects(&release.parse().unwrap());
+    RELEASES.into_iter().find(is_affected).map(Store::Release)
+}
+
 /// `None` unless the bug has a signature, and a short scenario that reproduces it on one of the releases.
 fn known_case(bug: &'static Bug, seed: u64) -> Option<Case> {
     let scenario = bug.scenarios.first()?;
-    let is_affected = |release: &&str| bug.releases.affects(&release.parse().unwrap());
-    let store = Store::Release(RELEASES.into_iter().find(is_affected)?);
+    let store = first_affected(bug)?;
     let plan = copy_of(scenario).plan(store)?;
     let is_long = plan.traffic.time_ms.max(steps_ms(&plan)) > PLANNED_MS_MAX;
     // No addition is unrelated to a limit or an expected metric.

@@ -32,6 +32,12 @@ pub(super) enum Truth {
     Planted(&'static Bug),
     /// Its release has this bug, and the scenario reproduces it in nearly every run.
     Known(&'static Bug),
+    /// Like `Known`, for a bug that leaves a defect.
+    Damaging {
+        bug: &'static Bug,
+        /// Members that the bug cannot have damaged.
+        sound_members: &'static [&'static str],
+    },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,7 +115,7 @@ impl ScenarioFile {
         self
     }
 
-    fn steps(&mut self) -> &mut Vec<Value> {
+    pub(super) fn steps(&mut self) -> &mut Vec<Value> {
         let steps = self.0.entry("step").or_insert(Value::Array(Vec::new()));
         steps.as_array_mut().unwrap()
     }

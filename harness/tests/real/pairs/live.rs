@@ -33,6 +33,18 @@ impl Gauntlet {
         self.run_judged(Truth::Sound, |_| to_strings(args))
     }
 
+    /// Like [`Self::run_sound`], on a release that must not have this bug.
+    #[track_caller]
+    pub(crate) fn run_without(&self, id: &str, args: &[&str]) {
+        let name = scenarios::bugs::find(id).expect(id).name();
+        let line = self.run_sound(args);
+        let judgement = runner::judging::read_verdict(&dir_of(&line)).unwrap();
+        assert!(
+            judgement.known.iter().all(|known| known.issue != name),
+            "{line}"
+        );
+    }
+
     /// Runs one scenario on a release with this known bug, with one seed after another until the bug occurs.
     #[track_caller]
     pub(crate) fn run_until_known(&self, id: &str, args: &[&str]) -> Value {

@@ -6,12 +6,14 @@
 //! * [`sound`]: a store without a fault, in every pair of features;
 //! * [`overlapping`]: such a store, with a fault during each background operation;
 //! * [`faulty`]: a store with one of the [`faults`], beside each feature that excuses or pauses a check;
-//! * [`bugs`]: each planted and each known bug, in its own scenario with unrelated additions.
+//! * [`bugs`]: each planted and each known bug, in its own scenario with unrelated additions;
+//! * [`further`]: each bug with a defect, one step beyond its scenario.
 //!
 //! [`oracle`] has the properties, and `docs/testing.md` the variables that select the cases.
 //!
 //! On a healthy machine, 95 % of the runs on sound stores must be conclusive, and 90 % of those with a fault or a
-//! planted bug. The default sample of every fifth case needs 60 %.
+//! planted bug. A damaged member may fail a later step, so `further` needs 80 %.
+//! The default sample of every fifth case needs 60 %.
 
 mod array;
 mod bugs;
@@ -19,6 +21,7 @@ mod case;
 mod episodes;
 mod faults;
 mod faulty;
+mod further;
 mod live;
 mod machine;
 mod oracle;
@@ -52,7 +55,12 @@ const CONCURRENT_CASES: usize = 4;
 /// A name for some cases, the test for them, and the percentage of them that must be conclusive.
 type Group = (&'static str, fn(&Case) -> bool, usize);
 
-const GROUPS: [Group; 3] = [
+const GROUPS: [Group; 4] = [
+    (
+        "bugs taken one step further",
+        |case| matches!(case.truth, Truth::Damaging { .. }),
+        80,
+    ),
     (
         "sound stores on a healthy machine",
         |case| matches!(case.truth, Truth::Sound) && case.machine.is_healthy(),
@@ -94,7 +102,8 @@ impl Selection {
             .chain(bugs::known_cases(seed))
             .chain(sound::workload_cases(seed))
             .chain(bugs::built_in_cases(seed))
-            .chain(overlapping::cases(seed));
+            .chain(overlapping::cases(seed))
+            .chain(further::cases(seed));
         let is_named = |case: &Case, name: &str| match name.strip_suffix('*') {
             Some(prefix) => case.name.starts_with(prefix),
             None => case.name == name,

@@ -24,6 +24,12 @@ pub(super) enum Mistake {
     /// A planted bug was reported, but under none of the guarantees that it breaks.
     WrongGuarantee,
     KnownBugCalledNew,
+    /// A run with a known bug's defect carried out its plan, but its exit code is not 5.
+    CompleteRunInconclusive,
+    /// The summary calls a member faulty that the bug cannot have damaged.
+    SoundMemberBlamed,
+    /// `gauntlet ci` concludes something else from a run than its verdict says.
+    JobDiffers,
     /// The fault or bug occurred in no attempt, so the case has tested nothing.
     NeverOccurred,
 }
@@ -90,14 +96,46 @@ fn outcome_of(truth: Truth, machine: Machine, run: &Run) -> Option<Outcome> {
         Truth::Faulty(_) | Truth::Planted(_) if is_accused => Some(Outcome::Right),
         Truth::Faulty(_) | Truth::Planted(_) => Some(Outcome::Inconclusive),
 
-        Truth::Known(_) if is_accused => wrong(Mistake::KnownBugCalledNew),
-        Truth::Known(bug) => {
-            let is_named = judgement
+        Truth::Known(_) | Truth::Damaging { .. } if is_accused => wrong(Mistake::KnownBugCalledNew),
+        Truth::Known(bug) | Truth::Damaging { bug, .. } => {
+            if judgement
                 .known
                 .iter()
-                .any(|known| known.issue == bug.name());
-            is_named.then_some(Outcome::Right)
+                .all(|known| known.issue != bug.name())
+            {
+                return None;
+            }
+            if bug.defect.is_some() && run.is_complete && exit != Exit::Known {
+                return wrong(Mistake::CompleteRunInconclusive);
+            }
+            Some(match truth {
+                Truth::Damaging { sound_members, .. } => outcome_of_damage(sound_members, run),
+                _ => Outcome::Right,
+            })
         }
+    }
+}
+
+fn outcome_of_damage(sound_members: &[&str], run: &Run) -> Outcome {
+    if run
+        .blamed
+        .iter()
+        .any(|member| sound_members.contains(&member.as_str()))
+    {
+        return Outcome::Wrong(Mistake::SoundMemberBlamed);
+    }
+    let job = run.job.as_ref().expect("the case has run under `ci`");
+    let expected = match job.last_run {
+        Exit::Violated | Exit::Liveness => return Outcome::Wrong(Mistake::KnownBugCalledNew),
+        Exit::Known => Exit::Holds,
+        other => other,
+    };
+    if job.code != Some(expected.code().into()) {
+        Outcome::Wrong(Mistake::JobDiffers)
+    } else if run.exit == Some(Exit::Known) {
+        Outcome::Right
+    } else {
+        Outcome::Inconclusive
     }
 }
 
@@ -127,6 +165,7 @@ mod tests {
     use super::super::case::{Case, Shape};
     use super::super::faults::Fault;
     use super::super::machine::{Installation, public_dir};
+    use super::super::run::Job;
     use super::super::stores::Store;
     use super::*;
 
@@ -231,6 +270,55 @@ mod tests {
             ),
         ] {
             assert_eq!(judged(truth, run), (Outcome::Wrong(mistake), 1));
+        }
+    }
+
+    #[test]
+    fn each_mistake_about_damage_is_found() {
+        use Mistake::{CompleteRunInconclusive, JobDiffers, SoundMemberBlamed};
+        let bug = bug("14685");
+        let truth = Truth::Damaging {
+            bug,
+            sound_members: &["m1"],
+        };
+        for (exit, blamed, last_run, outcome) in [
+            (Exit::Known, "m2", Exit::Known, Outcome::Right),
+            (
+                Exit::Inconclusive,
+                "m2",
+                Exit::Known,
+                Outcome::Wrong(CompleteRunInconclusive),
+            ),
+            (
+                Exit::Known,
+                "m1",
+                Exit::Known,
+                Outcome::Wrong(SoundMemberBlamed),
+            ),
+            (
+                Exit::Known,
+                "m2",
+                Exit::Inconclusive,
+                Outcome::Wrong(JobDiffers),
+            ),
+        ] {
+            let mut run = Run {
+                exit: Some(exit),
+                blamed: vec![blamed.to_owned()],
+                job: Some(Job {
+                    code: Some(0),
+                    last_run,
+                }),
+                ..PASSED.clone()
+            };
+            for judgement in run.judgement.iter_mut().chain(&mut run.checked) {
+                judgement.exit = exit.code();
+                judgement.known = vec![checker::verdict::Known {
+                    issue: bug.name(),
+                    ..Default::default()
+                }];
+            }
+            assert_eq!(judged(truth, &run), (outcome, 1));
         }
     }
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::{Command, Output};
 
-use checker::history::{FaultAction, FaultRecord};
+use checker::history::{FaultAction, FaultPhase, FaultRecord, ObservationRecord, ProcessEventKind};
 use checker::run::Recorded;
 use checker::verdict::{Exit, Judgement};
 use runner::run::segments;
@@ -24,6 +24,41 @@ pub(super) struct Run {
     pub(super) headline: String,
     /// The first record of harm that a client can see.
     pub(super) harm: Option<String>,
+    /// Whether no step failed or was skipped, and no member exited by itself.
+    pub(super) is_complete: bool,
+    /// The members that the summary calls faulty, or whose responses it marks as wrong.
+    pub(super) blamed: Vec<String>,
+    /// The same case under `gauntlet ci`.
+    pub(super) job: Option<Job>,
+}
+
+/// A job of one scenario. Its runs have other traffic than the case's run, so it is compared with their verdicts.
+#[derive(Clone)]
+pub(super) struct Job {
+    pub(super) code: Option<i32>,
+    /// The exit code that `run` would have returned for the job's last run.
+    pub(super) last_run: Exit,
+}
+
+impl Job {
+    /// Runs `ci` with the arguments of this `run` command.
+    fn of(installation: &Installation, run: &Command, dir: &Path) -> Self {
+        let arguments = run.get_args().skip_while(|argument| *argument != "run");
+        let output = Machine::Plain
+            .command(installation, dir, 0)
+            .args(["ci", "--runs=1", "--out=job"])
+            .args(arguments.skip(1))
+            .output()
+            .unwrap();
+        std::fs::write(dir.join("job-output"), printed_by(&output)).unwrap();
+        let results = std::fs::read(dir.join("job/results.json")).unwrap();
+        let results: serde_json::Value = serde_json::from_slice(&results).unwrap();
+        let runs = results["cells"][0]["runs"].as_array().unwrap();
+        Self {
+            code: output.status.code(),
+            last_run: Exit::of(runs.last().unwrap()["exit"].as_u64().unwrap() as u8),
+        }
+    }
 }
 
 impl Run {
@@ -57,7 +92,7 @@ impl Run {
             Truth::Faulty(fault) => {
                 wrapper_script = fault.script(case.store, installation, &harm_file)
             }
-            Truth::Sound | Truth::Known(_) => {}
+            Truth::Sound | Truth::Known(_) | Truth::Damaging { .. } => {}
         }
         std::fs::write(dir.join("scenario.toml"), scenario.text()).unwrap();
         let cluster = scenario.plan(case.store).unwrap().cluster;
@@ -76,6 +111,9 @@ impl Run {
             &printed,
         );
         run.harm = recorded_harm(&notes).or_else(|| first_skip(&dir.join(RUN_DIR)));
+        if matches!(case.truth, Truth::Damaging { .. }) && run.exit != Some(Exit::Holds) {
+            run.job = Some(Job::of(installation, &command, &dir));
+        }
         run
     }
 
@@ -93,8 +131,45 @@ impl Run {
             judgement,
             checked: check_again(gauntlet, dir),
             harm: None,
+            is_complete: Recorded::read(dir).is_ok_and(|recorded| is_complete(&recorded)),
+            blamed: blamed_members(dir),
+            job: None,
         }
     }
+}
+
+fn is_complete(recorded: &Recorded) -> bool {
+    let is_unfinished_step = |record: &FaultRecord| {
+        matches!(
+            record,
+            FaultRecord::Fault {
+                phase: FaultPhase::Failed | FaultPhase::Skipped,
+                ..
+            }
+        )
+    };
+    let is_crash = |record: &ObservationRecord| matches!(record, ObservationRecord::Process(exit) if exit.event != ProcessEventKind::Started && !exit.is_planned());
+    !recorded.faults.list.iter().any(is_unfinished_step)
+        && !recorded.observations.list.iter().any(is_crash)
+}
+
+fn blamed_members(dir: &Path) -> Vec<String> {
+    // A run on a full disk may have no summary.
+    let text = std::fs::read(dir.join("story.json")).unwrap_or_default();
+    if text.is_empty() {
+        return Vec::new();
+    }
+    let story: reports::Story = serde_json::from_slice(&text).unwrap();
+    let proofs = story
+        .proof
+        .into_iter()
+        .chain(story.guarantees.counterexample);
+    proofs
+        .flat_map(|proof| proof.requests)
+        .filter(|request| request.odd)
+        .map(|request| request.member)
+        .chain(story.odd)
+        .collect()
 }
 
 /// The entry of `cluster.env` that makes the embedded store record its harm in `notes`.

@@ -81,18 +81,46 @@ impl SessionState {
         *lock(&self.status)
     }
 
-    /// Records a fault as if it were a scenario's step, so that known-bug signatures can match it. Returns the step
-    /// number.
-    pub(crate) async fn step(&self, member: u32, action: &str) -> anyhow::Result<usize> {
-        let step = self.steps.fetch_add(1, Ordering::Relaxed);
-        let member = [format!("m{member}")];
-        for phase in [FaultPhase::Begin, FaultPhase::End] {
-            self.recorder
-                .fault(step, action, &member, phase, "")
-                .await?;
-        }
+    /// Records the start of a fault as if it were a scenario's step, so that known-bug signatures can match it.
+    pub(crate) async fn begin_step(
+        &self,
+        member: &str,
+        action: &'static str,
+    ) -> anyhow::Result<OpenStep> {
+        let step = OpenStep {
+            number: self.steps.fetch_add(1, Ordering::Relaxed),
+            action,
+            targets: [member.to_owned()],
+        };
+        self.recorder
+            .fault(step.number, action, &step.targets, FaultPhase::Begin, "")
+            .await?;
         Ok(step)
     }
+
+    /// Records the end of a fault, or its failure.
+    pub(crate) async fn end_step(
+        &self,
+        step: OpenStep,
+        error: Option<&anyhow::Error>,
+    ) -> anyhow::Result<()> {
+        let (phase, detail) = match error {
+            Some(error) => (FaultPhase::Failed, format!("{error:#}")),
+            None => (FaultPhase::End, String::new()),
+        };
+        Ok(self
+            .recorder
+            .fault(step.number, step.action, &step.targets, phase, detail)
+            .await?)
+    }
+}
+
+/// A fault whose end is not recorded yet.
+#[must_use]
+pub(crate) struct OpenStep {
+    pub(crate) number: usize,
+    action: &'static str,
+    targets: [String; 1],
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -358,9 +386,12 @@ impl Client {
         message: Vec<u8>,
     ) -> anyhow::Result<Reply> {
         let status = self.shared.status();
-        if call == Call::Defragment {
-            self.shared.step(line.member, "defragment").await?;
-        }
+        let step = if call == Call::Defragment {
+            let member = format!("m{}", line.member);
+            Some(self.shared.begin_step(&member, "defragment").await?)
+        } else {
+            None
+        };
         let until = match call {
             // The stream stays open, but one request has one response.
             _ if call.is_client_streaming() => Until::First,
@@ -375,6 +406,9 @@ impl Client {
             response: result
                 .unwrap_or_else(|_| Err(Status::deadline_exceeded("gauntlet: no answer in time"))),
         };
+        if let Some(step) = step {
+            self.shared.end_step(step, None).await?;
+        }
         // A write to a single member that was killed cannot take effect later.
         let has_peers = || lock(&self.shared.names).0.contains_key("member2");
         if call.writes() && (reply.timed_out || is_broken(&reply.response) && has_peers()) {

@@ -170,7 +170,9 @@ pub fn shrink_against(
     let PreparedRun {
         mut plan, options, ..
     } = ready;
-    plan.drawn = vec![("shrunk".to_owned(), format!("from {}", size(&plan)))];
+    plan.clear_choices();
+    plan.drawn
+        .push(("shrunk".to_owned(), format!("from {}", size(&plan))));
     // Runs go to a scratch directory, since only one of them is kept.
     let scratch =
         Temporary::create(|| tempfile::TempDir::with_prefix_in(".shrink-", &options.out))?;

@@ -1,0 +1,137 @@
+//! Says which of a finding's members are faulty, and by what evidence.
+//!
+//! Responses that contradict each other do not show which of them is wrong. The best evidence is a defect that the run
+//! has recorded. Next is a replay of the WAL, and then the vote of the members. Without any of these, no member is blamed.
+
+use checker::history::Request;
+use checker::judge::DefectiveMember;
+use checker::run::Op;
+use checker::verdict::{Finding, Guarantee};
+
+use super::DatabaseEvidence;
+use super::guarantees::violations;
+use super::violation::is_different_data;
+use crate::recorded::Recorded;
+
+pub(crate) struct Blame {
+    /// The faulty members. The finding names or cites each of them.
+    pub(crate) members: Vec<String>,
+    /// The run's defects, if the finding is attributed to one of them. All other members are then sound.
+    defects: Vec<DefectiveMember>,
+}
+
+impl Blame {
+    pub(crate) fn of(
+        recorded: &Recorded<'_>,
+        guarantee: Guarantee,
+        finding: &Finding,
+        databases: &DatabaseEvidence,
+    ) -> Self {
+        let judgement = recorded.report.judgement;
+        let mut defects = DefectiveMember::all_of(judgement);
+        if !defects
+            .iter()
+            .any(|defect| Some(&defect.bug) == finding.issue.as_ref())
+        {
+            defects.clear();
+        }
+        let mut blame = Self {
+            members: Vec::new(),
+            defects,
+        };
+        let mut members = involved_members(recorded, finding);
+        if blame.has_defects() {
+            members.retain(|member| {
+                let at = last_response(recorded, finding, member).or(finding.at);
+                blame
+                    .damaged_since(member, at.unwrap_or(recorded.end))
+                    .is_some()
+            });
+        } else if is_decided_by_replay(recorded, guarantee, finding, databases) {
+            members.retain(|member| databases.faulty.contains(member));
+            return Self { members, ..blame };
+        } else if guarantee == Guarantee::Durable
+            || guarantee == Guarantee::Linearizable && finding.odd.is_empty()
+        {
+            // A diverged member acknowledges writes that the others rightly lack.
+            members.retain(|member| {
+                violations(judgement, Guarantee::Converges)
+                    .any(|other| other.issue == finding.issue && other.odd.contains(member))
+            });
+        } else {
+            members.clear();
+        }
+        let is_confirmed =
+            !finding.odd.is_empty() && finding.odd.iter().all(|member| members.contains(member));
+        let is_only_evidence = members.is_empty() && !blame.has_defects();
+        blame.members = if is_confirmed || is_only_evidence {
+            finding.odd.clone()
+        } else {
+            members
+        };
+        blame
+    }
+
+    /// Whether the members that are not blamed are known to be sound.
+    pub(crate) fn is_known(&self) -> bool {
+        self.has_defects() || !self.members.is_empty()
+    }
+
+    pub(super) fn has_defects(&self) -> bool {
+        !self.defects.is_empty()
+    }
+
+    /// When a member got the first recorded defect that it has at this time.
+    pub(super) fn damaged_since(&self, member: &str, at: u64) -> Option<u64> {
+        self.defects
+            .iter()
+            .find(|defect| defect.member == member && defect.is_damaged_at(at))
+            .map(|defect| defect.since)
+    }
+
+    /// Whether a member was faulty when it responded at this time.
+    pub(super) fn covers(&self, member: &str, at: u64) -> bool {
+        self.members.iter().any(|name| name == member)
+            && (!self.has_defects() || self.damaged_since(member, at).is_some())
+    }
+}
+
+/// The members that a finding names, or whose responses it cites. No sentence about it may name another.
+pub(super) fn involved_members(recorded: &Recorded<'_>, finding: &Finding) -> Vec<String> {
+    let cited = finding.cited().filter_map(|id| recorded.run.op(id));
+    let mut members: Vec<_> = cited.map(|op| op.member.to_owned()).collect();
+    members.extend_from_slice(&finding.members);
+    members.sort_by_key(|name| (name.len(), name.clone()));
+    members.dedup();
+    members
+}
+
+/// When the last of a member's cited responses arrived.
+fn last_response(recorded: &Recorded<'_>, finding: &Finding, member: &str) -> Option<u64> {
+    finding
+        .cited()
+        .filter_map(|id| recorded.run.op(id))
+        .filter(|op| op.member == member)
+        .filter_map(|op| response_time(finding, op))
+        .max()
+}
+
+/// When a cited request got the response that matters. A watch gets it long before its stream ends.
+pub(super) fn response_time(finding: &Finding, op: &Op<'_>) -> Option<u64> {
+    match op.request {
+        Request::Watch(_) => finding.at,
+        _ => op.ret.or(finding.at),
+    }
+}
+
+/// With auth, sound members reject entries too, so the replay alone does not decide.
+fn is_decided_by_replay(
+    recorded: &Recorded<'_>,
+    guarantee: Guarantee,
+    finding: &Finding,
+    databases: &DatabaseEvidence,
+) -> bool {
+    is_different_data(guarantee, finding)
+        && !databases.faulty.is_empty()
+        && !(finding.odd.is_empty() && recorded.run.auth_was_on())
+}
