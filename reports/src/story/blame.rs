@@ -48,7 +48,12 @@ impl Blame {
                     .is_some()
             });
         } else if is_decided_by_replay(recorded, guarantee, finding, databases) {
+            let compared = members.len();
             members.retain(|member| databases.faulty.contains(member));
+            // Files that blame every member do not say whose responses are wrong.
+            if members.len() == compared {
+                members.clear();
+            }
             return Self { members, ..blame };
         } else if guarantee == Guarantee::Durable
             || guarantee == Guarantee::Linearizable && finding.odd.is_empty()

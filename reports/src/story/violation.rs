@@ -48,16 +48,6 @@ impl<'a> Violation<'a> {
         let crash_states = recorded.run.crash_states();
         let crash_window = crash_states.and_then(|record| finding.crash_window(record));
         let proved_at = wrong_response.and_then(|request| request.until);
-        let is_lasting = matches!(check.guarantee, Guarantee::Converges | Guarantee::Live);
-        let since = match crash_window {
-            Some(window) => Some(window.crashed_at()),
-            // Unless a member is broken, each wrong response is a failure of its own.
-            None if odd.is_empty() && !is_lasting => proved_at.or(finding.at),
-            None => first_sign(recorded, check, finding, &odd)
-                .into_iter()
-                .chain(proved_at)
-                .min(),
-        };
         let damaged_at = match wrong_response {
             Some(request) => {
                 blame.damaged_since(&request.member, proved_at.unwrap_or(request.from))
@@ -65,6 +55,16 @@ impl<'a> Violation<'a> {
             None => odd
                 .first()
                 .and_then(|member| blame.damaged_since(member, finding.at?)),
+        };
+        let is_lasting = matches!(check.guarantee, Guarantee::Converges | Guarantee::Live);
+        let since = match crash_window {
+            Some(window) => Some(window.crashed_at()),
+            // Unless a member is broken, each wrong response is a failure of its own.
+            None if odd.is_empty() && !is_lasting => proved_at.or(finding.at),
+            None => first_sign(recorded, check, finding, &odd, damaged_at)
+                .into_iter()
+                .chain(proved_at)
+                .min(),
         };
         let leader = responsible_leader(recorded, finding);
         let members = if !odd.is_empty() {
@@ -84,7 +84,7 @@ impl<'a> Violation<'a> {
             odd,
             members,
             leader,
-            since: since.max(damaged_at),
+            since,
             damaged_at,
             proof,
             crash_window,
@@ -178,6 +178,7 @@ fn first_sign(
     leading: &CheckReport,
     finding: &Finding,
     odd: &[String],
+    damaged_at: Option<u64>,
 ) -> Option<u64> {
     // Different crashes and limits are not signs of one failure.
     if matches!(
@@ -201,7 +202,11 @@ fn first_sign(
         _ => None,
     };
     let times = related.flat_map(|other| [other.since, other.at]);
-    times.chain([diverged_at]).flatten().min()
+    times
+        .chain([diverged_at])
+        .filter(|at| *at >= damaged_at)
+        .flatten()
+        .min()
 }
 
 /// Whether a member that violates this guarantee has a different state from the others.

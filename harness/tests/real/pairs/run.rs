@@ -10,7 +10,7 @@ use runner::run::segments;
 
 use super::case::{Case, Truth};
 use super::faults::SKIP;
-use super::machine::Installation;
+use super::machine::{Installation, Machine};
 
 pub(super) const RUN_DIR: &str = "runs/latest";
 
