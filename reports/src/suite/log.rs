@@ -6,6 +6,7 @@
 use checker::history::words::printable;
 
 use super::Suite;
+use crate::story::Guarantees;
 use crate::text::{Text, wrap_words};
 
 pub(super) const WIDTH: usize = 80;
@@ -58,6 +59,15 @@ impl Log {
         if !text.is_empty() {
             let lines = self.limit.max(HEADLINE_LINES);
             self.text.row(label, &shorten(text, ROW_WIDTH, lines));
+        }
+    }
+
+    /// Adds the violated guarantees. The shortest summary has only their names.
+    pub(super) fn guarantees_row(&mut self, line: &str, names: &[String]) {
+        if self.limit > 1 {
+            self.headline_row("", line);
+        } else {
+            self.headline_row("", &Guarantees::of_names(names).line());
         }
     }
 

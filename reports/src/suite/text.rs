@@ -85,7 +85,7 @@ fn add_cell(log: &mut Log, suite: &Suite, cell: &Cell, place: &str) {
     };
     log.text.end();
     log.headline_row(label(cell), without_label(run));
-    log.headline_row("", &run.violated());
+    log.guarantees_row(&run.violated(), &run.broken);
     if let Some(story) = run.violation() {
         log.row("", &story.fix);
         log.row("Details", &story.about);

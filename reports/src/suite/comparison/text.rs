@@ -67,7 +67,7 @@ fn list_item(difference: &Difference) -> (&'static str, String) {
 fn add_difference(log: &mut Log, results: &Results, difference: &Difference, place: &str) {
     log.headline_row(difference.label(), difference.title());
     if let Some(story) = &difference.story {
-        log.headline_row("", &story.guarantees.line());
+        log.guarantees_row(&story.guarantees.line(), &story.guarantees.violated);
         log.row("", &story.fix);
         log.row("Details", &story.about);
     }
