@@ -207,16 +207,15 @@ impl Cluster {
                 Vec::new()
             });
             for effect in effects {
-                if let EffectKind::Defect { symptom, .. } = &effect {
+                // A dropped entry harms only later members. It is recorded on every release, in case a build lacks the fix.
+                if let EffectKind::Defect { symptom, .. } = &effect
+                    && *symptom != DefectSymptom::DroppedEntry
+                {
                     if !symptoms.contains(symptom) {
                         continue;
                     }
-                    // A dropped entry is missing only from the members that join later.
-                    if *symptom != DefectSymptom::DroppedEntry {
-                        let mut defective =
-                            defective.lock().unwrap_or_else(PoisonError::into_inner);
-                        defective.push(exit.member.clone());
-                    }
+                    let mut defective = defective.lock().unwrap_or_else(PoisonError::into_inner);
+                    defective.push(exit.member.clone());
                 }
                 let effect = Effect::new(exit.at, &exit.member, effect);
                 recorder.observe(ObservationRecord::Effect(effect)).await?;

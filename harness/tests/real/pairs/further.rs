@@ -131,7 +131,7 @@ impl Extension {
 fn case(bug: &'static Bug, extension: Extension, seed: u64) -> Option<Case> {
     let scenario = bug.scenarios.first()?;
     let store = first_affected(bug)?;
-    let mut file = copy_of(scenario);
+    let mut file = copy_of(scenario).set("traffic = { rate = 15, readers = 0 }");
     let steps = unroll(file.steps());
     let victim = Victim::of(&steps);
     *file.steps() = with_victim(&steps, "m2");
