@@ -71,12 +71,21 @@ const MACHINE_PROBLEM: &str = "machine_problem";
 /// The key in [`Judgement::options`] under which the members that known bugs have damaged are described.
 const DAMAGED_MEMBERS: &str = "damaged_members";
 
+/// The key in [`Judgement::options`] under which the first recorded defect is described.
+const FIRST_DEFECT: &str = "first_defect";
+
 /// The problem of the test machine, such as a full disk, that made a member of the judged run fail.
 pub fn machine_problem(judgement: &Judgement) -> Option<&str> {
     listed_option(judgement, MACHINE_PROBLEM)
 }
 
-/// Sentences that say which members known bugs have damaged, and since when they were not judged.
+/// A sentence that gives the first recorded defect of a known bug.
+#[doc(hidden)]
+pub fn first_defect(judgement: &Judgement) -> Option<&str> {
+    listed_option(judgement, FIRST_DEFECT)
+}
+
+/// A sentence that says which members' violations are attributed to the known bugs that damaged them.
 #[doc(hidden)]
 pub fn damaged_members(judgement: &Judgement) -> Option<&str> {
     listed_option(judgement, DAMAGED_MEMBERS)
@@ -246,10 +255,11 @@ fn judge_reports(
     if rulings.has_damaged_member {
         damaged = rest.damaged_by_bugs();
         rulings.tainted.extend(rest.settle(run, &mut reports));
-        listed.push((
-            DAMAGED_MEMBERS.to_owned(),
-            rest.describe(rulings.known.len() > 1),
-        ));
+        listed.push((DAMAGED_MEMBERS.to_owned(), rest.describe_attribution()));
+        listed.extend(
+            rest.describe_defect()
+                .map(|text| (FIRST_DEFECT.to_owned(), text)),
+        );
         listed.extend(rest.occurrences().flat_map(defective::to_options));
     }
 

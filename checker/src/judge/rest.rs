@@ -11,7 +11,7 @@
 //! out.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use api::errors::is_corrupt;
 
@@ -19,7 +19,7 @@ use super::excuses::{self, Cause};
 use super::majority::withdraw_disproved_blame;
 use super::{OF_RESPONSES, Options, run_every_check};
 use crate::history::ProcessEventKind;
-use crate::history::words::{and, moment, verb};
+use crate::history::words::{and, moment};
 use crate::known::defects::{self, Occurrence};
 use crate::known::{
     self, BugCause, Excuse, Frequency, KnownBug, Members, Names, Part, Rejudged, Violation,
@@ -333,37 +333,33 @@ impl<'b> Rest<'b> {
         }
     }
 
-    /// Sentences that give the first recorded defect, and say who was not judged and when.
-    pub(super) fn describe(&self, has_several_bugs: bool) -> String {
-        let mut damage = self.damage();
-        damage.sort_by_key(|damage| (damage.since, damage.until.is_some()));
-        let mut periods: BTreeMap<_, Vec<&str>> = BTreeMap::new();
-        for (index, own) in damage.iter().enumerate() {
-            if !damage[..index].iter().any(|earlier| earlier.contains(own)) {
-                periods
-                    .entry((own.since, own.until))
-                    .or_default()
-                    .push(&own.member);
-            }
-        }
-        let periods = periods.iter().map(|((since, until), members)| {
-            let end = until.map_or_else(|| "on".to_owned(), |at| format!("to {}", moment(at)));
-            let was = verb(members.len(), "was", "were");
-            format!(
-                "{} {was} not judged from {} {end}",
-                and(members),
-                moment(*since)
-            )
-        });
-        let periods = periods.collect::<Vec<_>>().join("; ");
-        let mut occurrences = self.occurrences();
-        match occurrences.find_map(|own| Some((&own.cause.bug.name, own.defect.as_ref()?))) {
-            Some((bug, defect)) if has_several_bugs => {
-                format!("The defect of {bug}: {defect}. {periods}.")
-            }
-            Some((_, defect)) => format!("Its defect: {defect}. {periods}."),
-            None => format!("{periods}."),
-        }
+    /// A sentence that gives the first recorded defect.
+    pub(super) fn describe_defect(&self) -> Option<String> {
+        self.occurrences().find_map(|own| {
+            Some(format!(
+                "The defect of {}: {}.",
+                own.cause.bug.name,
+                own.defect.as_ref()?
+            ))
+        })
+    }
+
+    /// A sentence that says whose violations are attributed to the bugs. It does not say when a suspected damage began,
+    /// since that time is only the earliest possible one.
+    pub(super) fn describe_attribution(&self) -> String {
+        let damage = self.occurrences().flat_map(|own| &own.damage);
+        let ends: Option<Vec<_>> = damage.map(|damage| damage.until).collect();
+        let bugs: BTreeSet<_> = self.occurrences().map(|own| &own.cause.bug.name).collect();
+        let members = self
+            .damaged_by_bugs()
+            .into_iter()
+            .map(|member| member + "'s");
+        let violations = match ends.into_iter().flatten().max() {
+            Some(end) => format!("violations until {}", moment(end)),
+            None => "later violations".to_owned(),
+        };
+        let bugs = and(bugs.iter().map(|name| name.trim_start_matches("etcd ")));
+        format!("{} {violations} are attributed to {bugs}.", and(members))
     }
 }
 

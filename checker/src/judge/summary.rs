@@ -96,8 +96,10 @@ pub(crate) fn sentence(judgement: &Judgement, tainted: &BTreeSet<Guarantee>) -> 
         (true, false) if super::early_end(judgement).is_some() => " The run ended early.".into(),
         (true, false) => " All else holds.".into(),
     };
-    let damaged =
-        super::damaged_members(judgement).map_or_else(String::new, |text| format!(" {text}"));
+    let sentences = super::first_defect(judgement)
+        .into_iter()
+        .chain(super::damaged_members(judgement));
+    let damaged: String = sentences.map(|text| format!(" {text}")).collect();
     format!("{verdict}{}.{damaged}{rest}", parts.concat())
 }
 

@@ -145,14 +145,11 @@ fn a_divergence_is_known_only_with_its_defect_or_if_the_files_were_not_read() {
 }
 
 #[test]
-fn the_result_gives_the_defect_and_says_who_was_not_judged() {
-    assert_eq!(
-        damaged_members(&judged(diverged(Files::LostEntry))),
-        Some(
-            "Its defect: when m1 stopped at 0.19 s, its database lacked the entry at its consistent index (entry 14). \
-             m1 was not judged from 0.19 s on."
-        )
-    );
+fn the_result_gives_the_defect_and_says_whose_violations_it_explains() {
+    let summary = judged(diverged(Files::LostEntry)).summary;
+    let expected = "The defect of ours: when m1 stopped at 0.19 s, its database lacked the entry at its consistent index \
+                    (entry 14). m1's later violations are attributed to ours.";
+    assert!(summary.contains(expected), "{summary}");
 }
 
 #[test]

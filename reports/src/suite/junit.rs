@@ -142,7 +142,7 @@ fn own_checks(suite: &Suite) -> Markup {
     html! {
         testsuite name="gauntlet itself" tests=(1 + problems.len()) failures=(u8::from(missed))
             errors=(problems.len()) skipped=(u8::from(skipped)) {
-            testcase classname="gauntlet.itself" name={ "catches " (sanitize(&control.bug)) } {
+            testcase classname="gauntlet.itself" name={ "catches " @if control.bug.is_empty() { "a planted bug" } @else { (sanitize(&control.bug)) } } {
                 @if missed {
                     failure message="a planted bug was not caught" { (sanitize(control.why.as_deref().unwrap_or(""))) }
                 }

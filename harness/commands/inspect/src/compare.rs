@@ -98,7 +98,7 @@ pub(crate) fn compare(
         ));
     }
     let (mut participants, mut outsiders) = (Vec::new(), Vec::new());
-    let mut dropped = Vec::new();
+    let mut dropped = BTreeMap::new();
     for (position, member) in members.iter().enumerate() {
         let Some(store) = &member.store else { continue };
         let source = choose_wal(member, members, cluster, found.split);
@@ -115,7 +115,7 @@ pub(crate) fn compare(
                 replay::verify_with_dropped(store, source, &participant.verification)?
             && !applied.verification.has_mismatch()
         {
-            dropped.push((position, applied.first_dropped));
+            dropped.insert(position, applied.first_dropped);
         }
         found.replayed += usize::from(participant.verification.replay.is_some());
         if member.is_in_cluster {
@@ -128,6 +128,7 @@ pub(crate) fn compare(
     let (conflicts, lags) = find_conflicts(&participants, &rows, &mut found.coverage.unchecked)?;
     let mut judgements = judge(&participants, &conflicts, found.split);
     judgements.extend(judge_lags(&participants, &lags)?);
+    judgements.extend(doubt_copies_of_cut_wal(&participants, &conflicts, &dropped));
     found.missing.extend(describe_lags(&participants, &lags));
     for outsider in outsiders {
         judgements.extend(judge(&[outsider], &Conflicts::new(), false));
@@ -373,6 +374,30 @@ fn compare_buckets(
         ));
     }
     Ok(compared.differing.map(Conflict::Bucket))
+}
+
+/// To match a WAL proves nothing if another member has entries that were `dropped` from it.
+fn doubt_copies_of_cut_wal(
+    participants: &[Participant<'_>],
+    conflicts: &Conflicts,
+    dropped: &BTreeMap<usize, u64>,
+) -> BTreeMap<usize, Judgement> {
+    let mut judgements = BTreeMap::new();
+    for &(forced, other) in conflicts.keys() {
+        let forced = &participants[forced];
+        let other = &participants[other];
+        if let Some(entry) = dropped.get(&forced.position)
+            && other.applied() >= *entry
+            && !other.verification.has_mismatch()
+        {
+            let text = format!(
+                "it matches the WAL, so it lacks the writes of the dropped entry {entry}, which {} has",
+                forced.member.name()
+            );
+            judgements.insert(other.position, Judgement::Doubtful(text));
+        }
+    }
+    judgements
 }
 
 /// Concludes which members share a history, and for which members a restore leaves that open.
