@@ -113,7 +113,6 @@ finding_kinds! {
         Hash "hash" "members report different hashes; in a hunt also a hash that changes at a restart";
         Compaction "compaction" "members are compacted to different revisions";
         Downgrade "downgrade" "members disagree on the downgrade in progress";
-        Leases "leases" "members have different leases at the same applied index";
     }
     "Watches" {
         Filtered "filtered" "a watch delivered an event outside its keys, event types or revisions";

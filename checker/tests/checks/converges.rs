@@ -1,5 +1,5 @@
 use checker::history::{
-    Bytes, ErrorOrigin, HashKvResponse, ObservationRecord, Outcome, Purpose, Request, Response,
+    Bytes, ErrorOrigin, HashKvResponse, ObservationRecord, Outcome, Purpose, Response,
 };
 use checker::run::Recorded;
 use checker::verdict::CheckReport;
@@ -364,45 +364,4 @@ fn serializable_and_linearizable_contents_of_a_member_must_agree() {
         &expect(&sim.records(), Converges, Violated),
         &["m2's serializable", "linearizable"],
     );
-}
-
-#[test]
-fn leases_are_compared_unless_a_member_has_committed_more() {
-    for (has_moved, verdict) in [(false, Violated), (true, Holds)] {
-        let mut sim = Sim::new();
-        sim.put("m1", "k", "v");
-        sim.liveness();
-        sim.judge_state();
-        for (member, leases) in [("m1", 1), ("m2", 1), ("m3", 0)] {
-            let response = Response::Leases {
-                header: sim.header(member),
-                leases: vec!["9".to_owned(); leases],
-            };
-            sim.record(
-                Purpose::WindDown,
-                0,
-                member,
-                None,
-                Request::LeaseList,
-                Outcome::Ok { response },
-            );
-            sim.ask(Purpose::WindDown, 0, member, None, status(), End::Ok);
-        }
-        let mut records = sim.records();
-        each_answer(&mut records, Purpose::WindDown, "m3", |outcome| {
-            if let Outcome::Ok {
-                response: Response::Status(status),
-            } = outcome
-            {
-                status.raft_index += u64::from(has_moved);
-            }
-        });
-        let report = expect(&records, Converges, verdict);
-        if verdict == Violated {
-            says(
-                &report,
-                &["the leases of m3 differ from those of m1 and m2"],
-            );
-        }
-    }
 }

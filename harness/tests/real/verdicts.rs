@@ -201,3 +201,18 @@ fn leases_and_certificates_hold_beside_alarms_restores_and_accounts() {
         assert!(lines[0]["ops"].as_u64() > Some(50), "{fields}: {lines:?}");
     }
 }
+
+#[test]
+#[ignore = "needs etcd releases"]
+fn a_member_that_lacks_a_lease_without_keys_is_found() {
+    let gauntlet = Gauntlet::new();
+    let put = "do = \"puts\"\ncount = 1\nprefix = \"last/\"";
+    let grant = "do = 'request'\ntarget = 'leader'\nsend = ['lease_grant']";
+    let scenario = scenarios::find("force-new-join")
+        .unwrap()
+        .text
+        .replace(put, grant);
+    std::fs::write(gauntlet.out.path().join("grant.toml"), scenario).unwrap();
+    let line = gauntlet.run_until_known("PR 20071", &["./grant.toml", "--store=etcd@3.5.16"]);
+    assert_eq!(line["broken"], serde_json::json!(["lease"]));
+}

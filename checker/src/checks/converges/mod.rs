@@ -1,4 +1,4 @@
-//! Converges: after healing and quiet, every member holds the same revision, hash, content and leases.
+//! Converges: after healing and quiet, every member holds the same revision, hash and content.
 //!
 //! Evidence: [`Purpose::ConvergenceStatus`] (the last two rounds that queried every member), `ConvergenceHash` and
 //! `ConvergenceContent`. Removed members are ignored. Learners reject HashKV, so their hashes are not compared.
@@ -13,7 +13,6 @@
 
 mod content;
 mod hash;
-mod leases;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -79,7 +78,6 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     }
     findings.judged(contents.serializable.len().min(compared.len()), "member");
     content::compare(&quiet, &contents, findings);
-    leases::compare(run, &quiet, findings);
 
     if findings.has_violation() {
         findings.remark(corruption_alarm_remark(run));

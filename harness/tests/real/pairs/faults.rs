@@ -150,6 +150,8 @@ impl Fault {
                     "symbol = 'mvcc.(*watchableStore).notify', returns = 'nothing'",
                 ),
                 "do = 'puts', after = '500 ms', count = 3, prefix = 'k/late/'".to_owned(),
+                // A watch may ask only for deletes.
+                "do = 'lease_churn', count = 2, prefix = 'k/gone/'".to_owned(),
             ],
             Self::EndlessLease => vec![
                 skip(

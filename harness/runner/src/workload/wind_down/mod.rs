@@ -301,9 +301,13 @@ pub async fn read_final_state(admin: &Admin, plan: &Plan, leases: &[i64]) -> any
         read_hashes(admin, &by_revision).await?;
     }
     let voters = admin.cluster().voters().await;
-    // Other stores may expire leases outside their log.
-    if plan.store.kind != StoreKind::Command && voters.len() > 1 && !statuses.is_empty() {
-        read_leases(admin, &voters).await?;
+    // A lease without keys shows in neither the hash nor the content.
+    if plan.store.kind != StoreKind::Command && !statuses.is_empty() && voters.len() > 1 {
+        for voter in voters.iter().filter(|voter| !admin.is_stuck(voter)) {
+            admin
+                .ask(Purpose::WindDown, 0, voter, Request::LeaseList)
+                .await?;
+        }
     }
     if !lacks(plan, Feature::Membership) {
         for voter in admin.cluster().voters().await {
@@ -347,19 +351,6 @@ pub async fn read_final_state(admin: &Admin, plan: &Plan, leases: &[i64]) -> any
     let has_diverged = by_revision.len() > 1 && (0..members.len()).all(|at| applied(at) == latest);
     if has_diverged && plan.store.kind != StoreKind::Command {
         commit_backends(admin, plan, &members).await?;
-    }
-    Ok(())
-}
-
-/// Lists each voter's leases. The Status after it shows whether one can have expired in the meantime.
-async fn read_leases(admin: &Admin, voters: &[String]) -> anyhow::Result<()> {
-    for voter in voters.iter().filter(|voter| !admin.is_stuck(voter)) {
-        for request in [
-            Request::LeaseList,
-            Request::Maintenance(MaintenanceRequest::Status),
-        ] {
-            admin.ask(Purpose::WindDown, 0, voter, request).await?;
-        }
     }
     Ok(())
 }
