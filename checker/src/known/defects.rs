@@ -57,9 +57,27 @@ pub(crate) fn recorded<'b>(run: &Run<'_>, bugs: &'b [KnownBug]) -> Vec<Occurrenc
                 Some(index + 1),
             )
         }
+        EffectKind::ReceivedSnapshot if has_negative_lease(run, effect) => {
+            of_defect(run, bugs, effect, DefectSymptom::NegativeLease, None)
+        }
         _ => None,
     };
     all_effects(run).iter().filter_map(occurrence).collect()
+}
+
+/// Whether a lease with a negative ID was alive while a member waited for a snapshot. The harness does not read that
+/// database, but the member loads it as it does its own at a restart.
+fn has_negative_lease(run: &Run<'_>, snapshot: &Effect) -> bool {
+    let earlier_load = last_load(run, &snapshot.member, snapshot.at.saturating_sub(1));
+    let mut alive = BTreeSet::new();
+    for op in run.all_ops().filter(|op| op.response().is_some()) {
+        match op.request {
+            Request::LeaseGrant { id, .. } if *id < 0 && op.call < snapshot.at => alive.insert(id),
+            Request::LeaseRevoke { id } if op.latest() < earlier_load => alive.remove(id),
+            _ => continue,
+        };
+    }
+    !alive.is_empty()
 }
 
 /// The occurrences that wrongly denied requests prove, on members whose log cannot show missing permissions.
@@ -156,8 +174,13 @@ fn of_defect<'b>(
     entry: Option<u64>,
 ) -> Option<Occurrence<'b>> {
     let Effect { at, member, .. } = effect;
+    let is_at_exit = symptom.is_in_files() && effect.effect != EffectKind::ReceivedSnapshot;
     // After a change of release, either the process that wrote the files or the one that loads them can have the bug.
-    let restart = next_start(run, member, *at).filter(|_| symptom.is_in_files());
+    let restart = if is_at_exit {
+        next_start(run, member, *at)
+    } else {
+        None
+    };
     // A process runs a moment before its start is recorded.
     let loaded = starts(run, member)
         .next()
@@ -173,7 +196,7 @@ fn of_defect<'b>(
     });
     let (_, bug, known) = candidates.min_by_key(|(preconditions, ..)| Reverse(*preconditions))?;
 
-    let when = if symptom.is_in_files() {
+    let when = if is_at_exit {
         format!("when {member} stopped at {}", moment(*at))
     } else {
         format!("after {member} loaded its state at {}", moment(*at))

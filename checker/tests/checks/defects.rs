@@ -565,3 +565,22 @@ fn a_restore_from_a_sound_member_ends_the_damage() {
         assert_eq!(Exit::of(judgement.exit), exit, "{}", judgement.summary);
     }
 }
+
+#[test]
+fn a_snapshot_with_a_negative_lease_is_a_defect_of_its_receiver() {
+    for (id, receiver, is_known) in [(-7, "m1", true), (7, "m1", false), (-7, "m2", false)] {
+        let mut sim = Sim::new();
+        sim.client(
+            "m3",
+            None,
+            Request::LeaseGrant { id, ttl: 600 },
+            ALL,
+            End::Ok,
+        );
+        record(&mut sim, receiver, EffectKind::ReceivedSnapshot);
+        drop_write_on(&mut sim, &["m1"]);
+        put_through_all(&mut sim);
+        let judgement = judged_with(sim, DefectSymptom::NegativeLease, Vec::new());
+        assert_eq!(judgement.new == 0, is_known, "{}", judgement.summary);
+    }
+}
