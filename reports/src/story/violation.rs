@@ -101,12 +101,16 @@ pub(super) fn is_different_data(guarantee: Guarantee, finding: &Finding) -> bool
         )
 }
 
-/// Prefers different data to the different hashes that follow from it.
+/// Prefers different data to the different hashes that follow from it. A finding about revisions cites every member that
+/// it compares, whereas one about contents cites only two.
 fn plainest_form<'a>(check: &'a CheckReport, leading: &'a Finding) -> &'a Finding {
     check
         .findings
         .iter()
-        .find(|other| other.issue == leading.issue && is_different_data(check.guarantee, other))
+        .filter(|other| other.issue == leading.issue && is_different_data(check.guarantee, other))
+        .min_by_key(|other| {
+            other.finding_kind() != Some(FindingKind::Revision) || other.members != leading.members
+        })
         .unwrap_or(leading)
 }
 

@@ -131,7 +131,7 @@ fn a_salvage_keeps_the_dropped_writes_even_if_the_wal_reaches_the_same_revision(
 }
 
 #[test]
-fn a_salvage_of_a_member_that_matches_the_cut_wal_is_not_verified() {
+fn a_member_that_matches_the_cut_wal_lacks_the_dropped_writes() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let built_from_wal = Files {
         lost: Some(10),
@@ -140,12 +140,6 @@ fn a_salvage_of_a_member_that_matches_the_cut_wal_is_not_verified() {
     };
     let mut paths = write_forced(dirs[0].path(), built_from_wal);
     paths.extend(write_forced(dirs[1].path(), OLD));
-    let files = crate::Files::find(&paths).unwrap();
-    let out = tempfile::tempfile().unwrap();
-    let report = crate::salvage_member(&files, &Options::default(), out).unwrap();
-    let remarks = [report.problems, report.unverified].concat();
-    assert!(
-        remarks.iter().any(|remark| remark.contains("lacks")),
-        "{remarks:?}"
-    );
+    let found = format!("{:?}", releases::inspect_on(&paths, Some("3.5.16")));
+    assert!(found.contains("lacks the writes of the dropped"), "{found}");
 }
