@@ -22,7 +22,7 @@ fn unknown_table_is_rejected() {
     refused(
         "[clutser]\nmembers = 3\n",
         "my.toml:3:2: unknown field \"clutser\"; did you mean \"cluster\"? \
-         Allowed: name, title, issue, about, releases, tests, cluster, auth, traffic, step, limit",
+         Allowed: name, title, issue, about, composed, releases, tests, cluster, auth, traffic, step, limit",
     );
 }
 
