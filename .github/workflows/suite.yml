@@ -44,6 +44,10 @@ jobs:
       matrix:
         shard: ${{ fromJSON(inputs.shards) }}
     steps:
+      # The caller's repository, for the files that `args` names. It comes first, because a checkout clears its directory.
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
       - uses: actions/checkout@v5
         with:
           repository: ${{ inputs.gauntlet || format('{0}/gauntlet', github.repository_owner) }}
