@@ -197,3 +197,36 @@ fn crash_states_damage_and_a_restore_of_an_earlier_release_are_reproduced() {
         assert_eq!(output.status.code(), Some(0), "{name}: {output:?}");
     }
 }
+
+#[test]
+#[ignore = "needs ptrace, and etcd 3.5.5, 3.5.16 and 3.7.4"]
+fn a_planted_bug_is_reproduced_on_other_stores() {
+    let gauntlet = Gauntlet::new();
+    let dir = gauntlet.out.path();
+    shell(
+        dir,
+        "gauntlet run defrag-crash --bug 14685 --seed 1 --out first",
+        1,
+    );
+    for (args, code, message) in [
+        (
+            "first/latest --store etcd@3.5.16",
+            0,
+            "not the embedded store",
+        ),
+        ("runs/latest --store embedded", 0, "plants bug 14685"),
+        (
+            "first/latest --store etcd@3.5.5",
+            0,
+            "already has bug 14685",
+        ),
+        (
+            "first/latest --store etcd@3.7.4",
+            4,
+            "pass a release from 3.5.6",
+        ),
+    ] {
+        let printed = shell(dir, &format!("gauntlet reproduce {args}"), code);
+        assert!(printed.contains(message), "{args}: {printed}");
+    }
+}

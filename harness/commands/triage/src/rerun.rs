@@ -13,6 +13,7 @@ use checker::verdict::{Exit, Verdict};
 use hunter::sequence::Sequence;
 use hunter::session::HuntRunner;
 use reports::{allow_flags, quoted, rerun_flags};
+use runner::campaign::planting::replant;
 use runner::campaign::{Outcome, PreparedRun, create_output_dir, pin_swaps, resolve};
 use runner::crash::{Focus, KEPT_STATE, with_focus};
 use runner::run::progress::Progress;
@@ -58,6 +59,11 @@ impl Repetition {
             kept_state: Mutex::default(),
             ..self
         }
+    }
+
+    #[doc(hidden)]
+    pub fn plants_bug(&self) -> bool {
+        self.ready.plan.planted.is_some()
     }
 
     /// Prints why and returns `None` if the store or the machine lacks something that the plan needs.
@@ -156,6 +162,15 @@ impl Rerun<'_> {
 
     /// Checks what the run would execute, and resolves its stores.
     pub fn repetition(&self, original: &Original) -> anyhow::Result<Repetition> {
+        self.repetition_with(original, original.plan.for_rerun()?)
+    }
+
+    /// Like [`repetition`](Self::repetition), with an edited copy of the original's plan.
+    pub(crate) fn repetition_with(
+        &self,
+        original: &Original,
+        mut plan: Plan,
+    ) -> anyhow::Result<Repetition> {
         crate::stored_test::reject(original)?;
         let requests = original.requests.as_ref();
         if original.plan.is_hunt() && requests.is_none() {
@@ -164,7 +179,6 @@ impl Rerun<'_> {
         if requests.is_some_and(|requests| requests.setup.other_store().is_some()) {
             return Err(needs_replay(original, "needs two stores"));
         }
-        let mut plan = original.plan.for_rerun()?;
         if let Some(requests) = requests {
             plan.cluster.flags.clone_from(&requests.setup.flags);
         }
@@ -221,6 +235,7 @@ impl Rerun<'_> {
                 }
             }
         }
+        let is_other_store = pin.kind != pinned.kind || pin.version != pinned.version;
         if pin.version.is_empty() {
             // A command store does not report its version, but the plan may state it.
             pin.version = pinned.version;
@@ -229,9 +244,15 @@ impl Rerun<'_> {
             (pin.conforms, pin.errors) = (pinned.conforms, pinned.errors);
         }
         plan.store = pin;
+        let planting_error = if is_other_store {
+            replant(&mut plan).err()
+        } else {
+            None
+        };
         let programs = std::iter::once(&program).chain(swaps.values());
         let missing_flags = fit_flags(&mut plan, programs, |_| true).into_iter();
         let mut ready = PreparedRun::new(plan, program, swaps, &create_output_dir(self.out)?)?;
+        ready.missing.extend(planting_error);
         ready.missing.extend(missing_flags.map(|flag| flag.message));
         ready.options.typed = false;
         Ok((ready, subject))
@@ -338,7 +359,14 @@ fn describe(pin: &StorePin) -> String {
 
 fn note_other_binary(pinned: &StorePin, found: &StorePin) {
     if pinned.sha256 != found.sha256 {
-        let name = |pin: &StorePin| printable(format!("{} {:.8}", pin.version, pin.sha256).trim());
+        let name = |pin: &StorePin| {
+            let store = match pin.kind {
+                StoreKind::Embedded => "the embedded store".to_owned(),
+                StoreKind::Etcd => format!("etcd {}", pin.version),
+                StoreKind::Command => pin.spec.clone(),
+            };
+            printable(format!("{store} {:.8}", pin.sha256).trim())
+        };
         errln!(
             "The binary differs from the original run's: {}, not {}.",
             name(found),

@@ -11,6 +11,7 @@ use checker::verdict::Exit;
 use hunter::sequence::Sequence;
 use hunter::session::HuntRunner;
 use install::{self, InstallError, Options};
+use runner::campaign::planting::remove_planted;
 use runner::campaign::{Cell, Outcome, create_output_dir};
 use runner::run::progress::Progress;
 use runner::subject::{self, Subject, SubjectError};
@@ -114,13 +115,18 @@ pub fn bisect_stored(
     ends: [&Version; 2],
     on_release: impl Fn(&str),
 ) -> anyhow::Result<BisectResult> {
+    let mut plan = original.plan.for_rerun()?;
+    // With the planted bug, the releases that have its fix would fail too.
+    if remove_planted(&mut plan).is_some() {
+        errln!("Each release runs as it is, without the planted bug.");
+    }
     let run = |subject: &Subject, _, progress: &Progress| {
         let rerun = Rerun {
             store: Some(&subject.pin.spec),
             ..*rerun
         };
         let mut outcome = rerun
-            .repetition(original)?
+            .repetition_with(original, plan.clone())?
             .without_kept_state()
             .run(progress)?;
         original.mark(&mut outcome)?;
