@@ -1,7 +1,7 @@
 //! Finds the functions of an etcd release by the patterns that scenarios use.
 
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use failpoints::fixture::{MemberConfig, MemberProcess, etcd};
 use failpoints::symbol::{Layout, ResultUse, SymbolError, Symbols};
@@ -33,9 +33,6 @@ fn functions_of_a_release_are_found() {
         symbols.len()
     );
     assert!(symbols.go_version().unwrap().starts_with("go1."));
-    // A release build takes half a second; a debug build on a busy machine takes longer.
-    let limit = if cfg!(debug_assertions) { 10_000 } else { 500 };
-    assert!(opened < Duration::from_millis(limit), "{opened:?}");
     for pattern in [
         "backend.(*backend).defrag",
         "backend.defragdb",

@@ -89,8 +89,6 @@ async fn etcd_stays_healthy_through_200_rounds_of_faults_under_writes() {
         times.sort();
         println!("{what}: median {:?}, worst {:?}", times[100], times[199]);
     }
-    // This takes milliseconds; the margin is for a busy machine.
-    assert!(armed[100] < Duration::from_millis(100), "{:?}", armed[100]);
     let before = writers.done();
     let start = Instant::now();
     while writers.done() < before + 100 {

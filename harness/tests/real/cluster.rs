@@ -174,7 +174,7 @@ fn a_leader_that_expires_no_leases_while_auth_is_on_is_caught() {
     );
 }
 
-fn read_history(dir: &std::path::Path) -> String {
+pub(crate) fn read_history(dir: &std::path::Path) -> String {
     let file = std::fs::File::open(dir.join("history.jsonl.gz")).unwrap();
     std::io::read_to_string(flate2::read::MultiGzDecoder::new(file)).unwrap()
 }

@@ -101,7 +101,13 @@ async fn concurrent_writers_keep_what_they_synced() {
                 thread::spawn(move || count_up(&path, &synced, &stop))
             })
             .collect();
-        tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+        // Each writer syncs in each round, however slow the machine is.
+        for ((_, synced), writer) in writers.iter().zip(&counting) {
+            let before = synced.load(Ordering::Acquire);
+            while synced.load(Ordering::Acquire) <= before && !writer.is_finished() {
+                tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+            }
+        }
         let survival = match seed % 3 {
             0 => Survival::SyncedOnly,
             1 => Survival::Torn,
