@@ -13,6 +13,7 @@ mod doctor;
 mod etcd;
 mod fault;
 mod help;
+mod hints;
 mod history;
 mod hunt;
 mod inspect;
@@ -210,15 +211,9 @@ fn scenario(name: &str) -> anyhow::Result<Scenario> {
             "{name} is not a scenario file: if it holds the requests of a hunt's finding, pass it to gauntlet hunt --replay"
         )));
     }
-    let found = scenarios::find(name).map_err(|error| match name {
-        _ if ci::is_suite(name) => usage(format!(
-            "{name} is a suite, not a scenario: run gauntlet ci --suite {name}"
-        )),
-        // The IDs of bugs are larger.
-        _ if name.parse::<u32>().is_ok_and(|number| number <= 5_000) => usage(format!(
-            "no scenario {name:?}; did you mean --crash-states={name}?"
-        )),
-        _ => error.into(),
+    let found = scenarios::find(name).map_err(|error| match hints::for_scenario(name) {
+        Some(hint) => usage(hint),
+        None => error.into(),
     })?;
     let of_requests = runner::campaign::request_warnings(&found);
     for warning in found.passed_over.iter().chain(&of_requests) {
@@ -245,7 +240,8 @@ pub fn main() -> ExitCode {
     let matches = command().try_get_matches();
     let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
-        Err(error) => {
+        Err(mut error) => {
+            hints::suggest_store_flag(&mut error, &command());
             let _ = error.print();
             let wrong = error.use_stderr();
             return exit_code(if wrong { Exit::Usage } else { Exit::Holds });

@@ -39,6 +39,7 @@ pub(super) struct Args {
 
 pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let (dir, port) = (args.dir.display(), args.port);
+    archive::suggest_directory(&args.dir)?;
     let extracted = if args.dir.is_file() {
         archive::extract(&args.dir, &ARCHIVE_FILES)?
     } else {

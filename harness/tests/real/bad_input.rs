@@ -40,6 +40,49 @@ fn a_file_of_the_wrong_kind_is_named_as_such() {
 }
 
 #[test]
+fn near_misses_get_a_hint() {
+    let gauntlet = Gauntlet::new();
+    let dir = gauntlet.out.path();
+    let scenario = scenarios::find("steady").unwrap();
+    let plan = scenarios::plan(&scenario, 1, &scenarios::Overrides::default()).unwrap();
+    std::fs::create_dir(dir.join("job")).unwrap();
+    std::fs::write(dir.join("job/plan.toml"), plan.to_toml()).unwrap();
+    std::fs::write(dir.join("report.html"), "<!doctype html>").unwrap();
+    let kill = "name = 'k'\ntitle = 'K'\nstep = [{ do = 'kill', target = 'all but leader' }]";
+    std::fs::write(dir.join("kill.toml"), kill).unwrap();
+    let mut tar = tar::Builder::new(std::fs::File::create(dir.join("two.tar")).unwrap());
+    for run in ["a", "b"] {
+        tar.append_dir_all(run, dir.join("job")).unwrap();
+    }
+    tar.finish().unwrap();
+    for (line, hint) in [
+        ("run job/plan.toml", "gauntlet reproduce job/plan.toml"),
+        ("run job", "gauntlet reproduce job"),
+        ("run report.html", "gauntlet reproduce report.html"),
+        ("run steady etcd@3.5.5", "--store etcd@3.5.5"),
+        ("run steady /bin/sh", "--store /bin/sh"),
+        ("ci v3.5", "--store etcd@3.5"),
+        ("reproduce job 3.5.5", "--store etcd@3.5.5"),
+        ("reproduce job.zip", "the directory job?"),
+        ("check two.tar", "gauntlet serve"),
+        ("report two.tar", "gauntlet serve"),
+        ("run kill.toml", "all but chosen"),
+    ] {
+        let args: Vec<_> = line.split(' ').collect();
+        refused(&gauntlet, &args, 64, &[hint]);
+    }
+    let output = gauntlet
+        .command(&["reproduce", "two.tar"])
+        .env("TMPDIR", dir.join("missing"))
+        .output()
+        .unwrap();
+    assert!(
+        String::from_utf8_lossy(&output.stderr).contains("set TMPDIR"),
+        "{output:?}"
+    );
+}
+
+#[test]
 fn a_malformed_scenario_names_file_line_and_field() {
     let gauntlet = Gauntlet::new();
     let path = gauntlet.out.path().join("mine.toml");

@@ -134,6 +134,10 @@ impl Draft {
             (Some(_), true) => {
                 format!("{name:?} is not one member here, so \"all but {name}\" is meaningless")
             }
+            (None, true) if matches!(name, "leader" | "follower") => format!(
+                "\"all but\" needs a member's name: add as = \"chosen\" to an earlier step with target = {name:?}, \
+                 and write \"all but chosen\""
+            ),
             (None, _) => {
                 let members: Vec<_> = self.cast.members().collect();
                 let words = [
@@ -144,7 +148,11 @@ impl Draft {
                     "joining",
                     "all but NAME",
                 ];
-                let known = words.into_iter().chain(members.iter().map(String::as_str));
+                let words = if but { &["random"][..] } else { &words[..] };
+                let known = words
+                    .iter()
+                    .copied()
+                    .chain(members.iter().map(String::as_str));
                 let hint = suggest(
                     name,
                     known.chain(self.cast.bound.keys().map(String::as_str)),

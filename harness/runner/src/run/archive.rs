@@ -27,8 +27,7 @@ const BLOCK_BYTES: u64 = 4096;
 /// More copies of one run than an archive gets by following links.
 const COPIES_MAX: usize = 8;
 
-const SEVERAL_RUNS: &str =
-    "it contains more than one run: unpack it and pass the directory of one run";
+const SEVERAL_RUNS: &str = "it contains more than one run: unpack it and pass the directory of one run, or browse a job's runs with gauntlet serve";
 
 /// The error for a truncated archive, from which files may be missing.
 #[derive(Debug)]
@@ -184,6 +183,27 @@ impl Archive {
     }
 }
 
+/// Returns `None` if the name does not end like an archive's.
+#[doc(hidden)]
+pub fn without_archive_suffix(name: &str) -> Option<&str> {
+    [".zip", ".tar", ".tgz", ".tar.gz", ".tar.xz", ".tar.zst"]
+        .iter()
+        .find_map(|suffix| name.strip_suffix(suffix))
+}
+
+/// Fails if an archive is missing, but a directory has its name. A job prints commands for the archive that its CI system
+/// will create, so on the job's own machine there is only the directory.
+#[doc(hidden)]
+pub fn suggest_directory(archive: &Path) -> anyhow::Result<()> {
+    let name = archive.to_string_lossy();
+    match without_archive_suffix(&name) {
+        Some(dir) if !archive.exists() && Path::new(dir).is_dir() => Err(usage(printable(
+            &format!("{name} does not exist; did you mean the directory {dir}?"),
+        ))),
+        _ => Ok(()),
+    }
+}
+
 /// Extracts the regular files with these names, at any depth, into a temporary directory. Returns `None` if the file
 /// is not an archive. All limits are checked before the first file is written.
 pub fn extract(path: &Path, names: &[&str]) -> anyhow::Result<Option<Temporary<TempDir>>> {
@@ -212,11 +232,26 @@ pub fn extract_chosen(
     }
     let dir = Temporary::create(|| {
         let private = fs::Permissions::from_mode(0o700);
-        tempfile::Builder::new().permissions(private).tempdir()
+        tempfile::Builder::new()
+            .permissions(private)
+            .tempdir()
+            .map_err(|error| blame_temp_dir(&error))
     })?;
     let mut room = UNPACKED_MAX;
-    visit_files(&mut |entry| extract_file(entry, dir.path(), &mut room))?;
+    visit_files(&mut |entry| {
+        extract_file(entry, dir.path(), &mut room).map_err(|error| match error.kind() {
+            ErrorKind::StorageFull | ErrorKind::QuotaExceeded => blame_temp_dir(&error),
+            _ => error,
+        })
+    })?;
     Ok(Some(dir))
+}
+
+fn blame_temp_dir(error: &io::Error) -> io::Error {
+    io::Error::other(format!(
+        "cannot unpack it into {}: {error}; set TMPDIR to a directory with free space",
+        std::env::temp_dir().display()
+    ))
 }
 
 /// Writes an entry below `root`, whatever its name, and subtracts the space that it takes from `room`.

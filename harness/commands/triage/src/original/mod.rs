@@ -85,6 +85,7 @@ impl Original {
                 "{name} is a file of requests, not a plan; run it with gauntlet hunt --replay"
             )));
         }
+        archive::suggest_directory(path)?;
         if path.is_dir() && !is_run(path) {
             return Self::from_artifact(&Artifact::scan(path, &name, false)?, selector);
         }

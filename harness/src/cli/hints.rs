@@ -1,0 +1,84 @@
+//! Hints for an argument that belongs to another flag or command. They are tried only after it has been rejected.
+
+use std::io::Read as _;
+use std::path::Path;
+
+use checker::history::words::printable;
+use checker::history::{limits, open};
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+use reports::quoted;
+use runner::run::archive::without_archive_suffix;
+use runner::subject::EMBEDDED;
+use scenarios::plan::Plan;
+
+/// Says what an argument is instead of a scenario, and where to pass it.
+pub(super) fn for_scenario(name: &str) -> Option<String> {
+    let hint = if super::ci::is_suite(name) {
+        format!("{name} is a suite, not a scenario: run gauntlet ci --suite {name}")
+    } else if name.parse::<u32>().is_ok_and(|number| number <= 5_000) {
+        // The IDs of bugs are larger.
+        format!("no scenario {name:?}; did you mean --crash-states={name}?")
+    } else if is_stored_run(name) {
+        let path = quoted(name);
+        format!("{name} is not a scenario: to repeat a stored run, use gauntlet reproduce {path}")
+    } else {
+        format!(
+            "{name} is a store, not a scenario: pass {}",
+            store_flag(name)?
+        )
+    };
+    Some(printable(&hint))
+}
+
+/// Suggests `--store` if the unexpected argument is a store, and the command has that flag.
+pub(super) fn suggest_store_flag(error: &mut clap::Error, cli: &clap::Command) {
+    let verb = std::env::args_os()
+        .skip(1)
+        .find_map(|word| cli.find_subcommand(word));
+    if error.kind() == ErrorKind::UnknownArgument
+        && let Some(verb) = verb
+        && verb
+            .get_arguments()
+            .any(|arg| arg.get_long() == Some("store"))
+        && let Some(ContextValue::String(argument)) = error.get(ContextKind::InvalidArg)
+        && let Some(flag) = store_flag(argument)
+    {
+        let tip = printable(&format!("to choose the store, pass {flag}"));
+        error.insert(
+            ContextKind::Suggested,
+            ContextValue::StyledStrs(vec![tip.into()]),
+        );
+    }
+}
+
+/// The flag that selects this store, or `None` if the argument does not look like a store.
+fn store_flag(argument: &str) -> Option<String> {
+    let version = argument.trim_start_matches('v');
+    let is_version = |text: &str| semver::Version::parse(text).is_ok();
+    if is_version(version) || is_version(&format!("{version}.0")) {
+        return Some(format!("--store etcd@{version}"));
+    }
+    let has_prefix = ["etcd@", "cmd:", "cmd-file:"]
+        .iter()
+        .any(|prefix| argument.starts_with(prefix));
+    let is_store = has_prefix || argument == EMBEDDED || is_program(Path::new(argument));
+    is_store.then(|| format!("--store {}", quoted(argument)))
+}
+
+fn is_program(path: &Path) -> bool {
+    let mut magic = [0_u8; 4];
+    let is_read = open(path).is_ok_and(|mut file| file.read_exact(&mut magic).is_ok());
+    is_read && (magic.starts_with(b"\x7fELF") || magic.starts_with(b"#!"))
+}
+
+fn is_stored_run(name: &str) -> bool {
+    let path = Path::new(name);
+    if path.is_dir() {
+        return path.join("plan.toml").is_file() || path.join("latest").is_dir();
+    }
+    if name.ends_with(".html") || without_archive_suffix(name).is_some() {
+        return path.is_file();
+    }
+    let text = limits::PLAN.read_text(path);
+    text.is_ok_and(|text| Plan::from_toml(name, &text).is_ok())
+}
