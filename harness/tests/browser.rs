@@ -4,6 +4,7 @@
 mod devtools;
 mod explorer;
 mod order;
+mod overview;
 use crate::server;
 use crate::synthetic;
 
@@ -78,10 +79,23 @@ const OVERLAPPING_LABELS: &str = r"[...document.querySelectorAll('svg.plot')].fl
 })";
 
 /// Lists the parts of a failure's first screen that are empty, or need scrolling.
-const MISSING_FROM_FIRST_SCREEN: &str = r"['h1', '.evidence', '.first .again'].filter(selector => {
+const MISSING_FROM_FIRST_SCREEN: &str = r"['h1', '.evidence', '.first .again', '#strip'].filter(selector => {
   const box = document.querySelector(selector).getBoundingClientRect();
   return box.height === 0 || box.bottom + scrollY > innerHeight;
 })";
+
+/// Asserts that axe finds no violation of its accessibility rules in the open page.
+fn assert_accessible(browser: &mut Browser, name: &str) {
+    let path = Path::new(env!("CARGO_TARGET_TMPDIR"))
+        .with_file_name("axe/node_modules/axe-core/axe.min.js");
+    let axe = std::fs::read_to_string(path).expect("axe-core, which .ci/run installs");
+    let violations = browser.run(&format!(
+        "{axe};
+        axe.run({{ preload: false, iframes: false, resultTypes: ['violations'] }})
+            .then(({{ violations }}) => violations.map(({{ id, nodes }}) => [id, nodes[0].html]))"
+    ));
+    assert_eq!(violations, json!([]), "{name}");
+}
 
 /// Checks a page at desktop and phone widths, in dark mode and in print.
 fn look(browser: &mut Browser, page: &Path) {
@@ -104,6 +118,7 @@ fn look(browser: &mut Browser, page: &Path) {
             assert_eq!(browser.run(defects), json!([]), "{name}, {width}");
         }
     }
+    assert_accessible(browser, &name);
     browser.size(1_400, 900);
     browser.dark(true);
     browser.open(page);
@@ -218,6 +233,7 @@ fn served_pages_fit_desktop_and_phone_widths() {
             browser.load(&address);
             browser.shoot(&pictures().join(format!("{name}-{width}.png")));
             assert_eq!(browser.run(WIDE), 0, "{name} is wider than {width} pixels");
+            assert_accessible(&mut browser, name);
         }
     }
     // The sandbox of a served report must still allow it to draw its figure.

@@ -240,10 +240,28 @@ fn row(tables: &mut Tables, name: &str, dir: &Path) {
             if story.verdict == Verdict::Violated {
                 assert_eq!(ground_truth::contradictions(dir, &story), [""; 0], "{name}");
             }
+            assert_fits_a_terminal(name, &story);
             judged(&mut tables.verdicts, name, &judgement);
             reported(&mut tables.stories, name, &story);
         }
         Err(error) => writeln!(tables.verdicts, "{name}: error: {error:#}\n").expect("text"),
+    }
+}
+
+/// The command, its conclusion and the next prompt take the other three of 24 rows.
+fn assert_fits_a_terminal(name: &str, story: &Story) {
+    let again = "gauntlet run auth-member-crash --store etcd@3.5.5 --seed 12190057002657802951";
+    let text = reports::terminal_text(story, "runs/latest/report.html", again).text(false);
+    assert!(
+        text.lines().count() <= 21 && text.lines().all(|line| line.chars().count() <= 80),
+        "{name}:\n{text}"
+    );
+    let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    for part in [&story.guarantees.line(), &story.fix]
+        .into_iter()
+        .chain(&story.guarantees.cause)
+    {
+        assert!(words.contains(part), "{name} lacks {part}:\n{text}");
     }
 }
 

@@ -56,6 +56,7 @@ mod recorded;
 pub mod rows;
 mod story;
 pub mod suite;
+mod terminal;
 pub mod test_result;
 mod text;
 mod witness;
@@ -83,8 +84,9 @@ pub use story::{
 };
 #[doc(hidden)]
 pub use story::{DatabaseEvidence, WrongWrite};
+pub use terminal::{detailed_text, steps_text, terminal_text};
 pub use text::{Text, fit_list, wrap, wrap_words};
-pub use witness::{checks_text, steps_text, terminal_text, witness_text};
+pub use witness::{checks_text, witness_text};
 
 use checker::history::words::printable;
 use checker::run::Run;

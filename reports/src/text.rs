@@ -323,6 +323,21 @@ pub fn wrap_words(text: &str, width: usize) -> Vec<String> {
     lines
 }
 
+/// Cuts `text` so that it wraps to at most `lines` lines: after a sentence if possible, and otherwise after a word.
+pub(crate) fn shorten(text: &str, width: usize, lines: usize) -> String {
+    let text = printable(text);
+    if wrap_words(&text, width).len() <= lines {
+        return text;
+    }
+    let mut wrapped = wrap_words(&text, width.saturating_sub(1));
+    wrapped.truncate(lines);
+    let start = wrapped.join(" ");
+    match format!("{start} ").rfind(". ") {
+        Some(end) => start[..=end].to_owned(),
+        None => start + "…",
+    }
+}
+
 /// Wraps text at spaces, and splits words that are longer than a line, as the cells of a table need.
 pub fn wrap(text: &str, width: usize) -> Vec<String> {
     let mut lines = Vec::new();
@@ -340,6 +355,15 @@ pub fn wrap(text: &str, width: usize) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn text_is_cut_after_a_sentence_or_a_word() {
+        let text = "m1 was killed. It lost é/1 and é/2.";
+        assert_eq!(shorten(text, 20, 2), text);
+        assert_eq!(shorten(text, 20, 1), "m1 was killed.");
+        assert_eq!(shorten(text, 10, 1), "m1 was…");
+        assert_eq!(shorten("a/long/path here", 5, 1), "a/long/path…");
+    }
 
     #[test]
     fn long_cells_wrap_and_nothing_is_lost() {

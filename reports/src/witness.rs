@@ -1,202 +1,16 @@
-//! Renders a run as text, for the terminal and for `witness.txt`.
+//! Renders a run's checks as text, for `gauntlet check` and for `witness.txt`.
 
-use checker::history::words::{Detail, answer, count, printable};
-use checker::verdict::{Finding, Guarantee, Judgement, Verdict};
+use checker::history::words::{Detail, answer};
+use checker::verdict::{Finding, Judgement, Verdict};
 use scenarios::Comparison;
 use scenarios::plan::{Expectation, ExpectedVerdict};
 
 use crate::recorded::{Recorded, asked, who};
-use crate::story::NOT_LINEARIZABLE;
-use crate::text::{Text, TextStyle};
-use crate::{Context, Proof, Report, Story, clock, commands, members, test_result};
+use crate::terminal::{Limits, write_steps, write_story};
+use crate::text::Text;
+use crate::{Report, Story, clock, commands, members};
 
-const TERMINAL: usize = 80;
 const LOG: usize = 100;
-/// The terminal has this many rows about a violation's circumstances. `witness.txt` has all of them.
-const CONTEXT_ROWS_MAX: usize = 2;
-
-/// Renders the terminal summary: headline, fix, proof, report path and command. An empty path or command is omitted.
-pub fn terminal_text<'s>(story: &'s Story, report: &str, again: &str) -> Text<'s> {
-    let mut text = Text::of(story, TERMINAL);
-    let is_pass = story.verdict == Verdict::Holds && story.test.is_none();
-    if is_pass {
-        write_pass(&mut text, story);
-    } else {
-        write_story(&mut text, story);
-        text.end();
-    }
-    write_steps(&mut text, story);
-    text.list_row("Not covered", &story.not_covered);
-    if !report.is_empty() {
-        text.path_row("Report", report);
-    }
-    if !again.is_empty() && !is_pass {
-        let is_failure = !story.fix.is_empty();
-        text.command_row(if is_failure { "Reproduce" } else { "Run again" }, again);
-    }
-    text
-}
-
-/// Renders where a run's crashes landed and which step failed, for a run whose summary is not printed.
-#[doc(hidden)]
-pub fn steps_text(story: &Story) -> Text<'_> {
-    let mut text = Text::of(story, TERMINAL);
-    write_steps(&mut text, story);
-    text
-}
-
-fn write_steps(text: &mut Text<'_>, story: &Story) {
-    for (index, line) in story.crash_lines().iter().enumerate() {
-        text.row(if index == 0 { "Crashes" } else { "" }, line);
-    }
-    if let Some(line) = story.failed_step_line() {
-        text.row("Plan", &line);
-    }
-}
-
-fn write_pass(text: &mut Text<'_>, story: &Story) {
-    let mut extent = Vec::new();
-    if story.faults > 0 {
-        extent.push(count(story.faults as usize, "fault"));
-    }
-    if let Some(segments) = story.segments {
-        extent.push(count(segments as usize, "segment"));
-    }
-    extent.push(clock::run_length(story.took));
-    text.add(TextStyle::Dim, "✓ ");
-    text.add(TextStyle::Plain, &story.sentence);
-    text.add(TextStyle::Dim, &format!("   {}", extent.join(", ")));
-    text.end();
-    write_guarantees(text, story);
-    if !story.about.is_empty() {
-        text.summary((TextStyle::Plain, "  "), &story.about, &TextStyle::Plain);
-    }
-}
-
-fn write_guarantees(text: &mut Text<'_>, story: &Story) {
-    let line = story.guarantees.line();
-    if !line.is_empty() {
-        text.paragraph("  ", &line);
-    }
-}
-
-pub(crate) fn write_story(text: &mut Text<'_>, story: &Story) {
-    if let Some(test) = &story.test {
-        return test_result::text::write(text, story, test);
-    }
-    let sign = match story.verdict {
-        Verdict::Holds => (TextStyle::Dim, "✓ "),
-        _ if !story.fix.is_empty() => (TextStyle::Wrong, "✕ "),
-        _ => (TextStyle::Bold, "? "),
-    };
-    text.summary(sign, &story.sentence, &TextStyle::Bold);
-    write_guarantees(text, story);
-    if !story.fix.is_empty() {
-        text.paragraph("  ", &story.fix);
-    }
-    if !story.about.is_empty() {
-        text.end();
-        text.summary((TextStyle::Plain, "  "), &story.about, &TextStyle::Plain);
-    }
-    let raft = if text.is_whole() {
-        story.raft.as_ref()
-    } else {
-        story.telling_raft_states()
-    };
-    if let Some(raft) = raft {
-        text.end();
-        text.paragraph("  ", &raft.quorum);
-        for row in
-            std::iter::once(crate::RaftStates::HEADINGS.map(str::to_owned)).chain(raft.rows())
-        {
-            let [member, term, vote, last, commit, view] = row;
-            text.line(&printable(&format!(
-                "    {member:<10} {term:>5}  {vote:<5} {last:>7} {commit:>7}  {view}"
-            )));
-        }
-    }
-    for (guarantee, proof) in story.proofs() {
-        text.end();
-        write_proof(text, guarantee, proof);
-    }
-    if let Some(context) = &story.context {
-        write_context(text, story, context);
-    }
-}
-
-/// Writes the short form of what was different about the faulty members.
-fn write_context(text: &mut Text<'_>, story: &Story, context: &Context) {
-    let requests = story.proof.iter().flat_map(|proof| &proof.requests);
-    let proved_at = requests.filter_map(|request| request.until).max();
-    let events = context
-        .key_events(proved_at.unwrap_or(u64::MAX))
-        .into_iter();
-    let mut rows = Vec::from_iter(events.map(|event| (clock::moment(event.at), event.summary())));
-    let blocked = context.stacks.iter().find(|group| group.is_blocked_on_lock);
-    let stacks = match (blocked, context.stacks.first()) {
-        (Some(group), _) => Some(format!(
-            "{} waits for a lock in {}",
-            group.member,
-            group.callers()
-        )),
-        (None, group) => group.map(|group| {
-            format!(
-                "no goroutine of {} waits for a lock; the report has the stacks",
-                group.member
-            )
-        }),
-    };
-    if let Some(stacks) = stacks {
-        let place = if blocked.is_some() { 0 } else { rows.len() };
-        rows.insert(place, ("Stacks".into(), stacks));
-    }
-    if !text.is_whole() {
-        rows.truncate(CONTEXT_ROWS_MAX);
-    } else if !context.stored_state.is_empty() {
-        rows.push(("At the end".into(), context.stored_state.join(" ")));
-    }
-    if !rows.is_empty() {
-        text.end();
-        text.paragraph("  ", &format!("{}:", context.heading));
-    }
-    for (label, row) in rows {
-        text.row(&label, &row);
-    }
-}
-
-/// Lists the requests that prove a violation, in order. A wrong response has a sign, since logs have no colour.
-fn write_proof(text: &mut Text<'_>, guarantee: &str, proof: &Proof) {
-    let is_counterexample = guarantee == Guarantee::Linearizable.name();
-    let verdict = if is_counterexample {
-        NOT_LINEARIZABLE
-    } else {
-        ""
-    };
-    let lead = format!("{verdict} {} {}", proof.lead, proof.question);
-    if !lead.trim().is_empty() {
-        text.paragraph("  ", lead.trim());
-    }
-    let resolution = crate::page::proof::time_resolution(proof);
-    let labels: Vec<_> = proof
-        .requests
-        .iter()
-        .map(|request| {
-            let time = clock::moment_to(request.from, resolution);
-            format!("{time}  {}", request.member)
-        })
-        .collect();
-    let widths = labels.iter().map(|label| label.chars().count());
-    let width = widths.max().unwrap_or(0);
-    for (request, label) in proof.requests.iter().zip(labels) {
-        let (sign, style) = if request.odd {
-            ('✕', TextStyle::Wrong)
-        } else {
-            (' ', TextStyle::Plain)
-        };
-        let label = format!("  {sign} {label:>width$}  ");
-        text.styled((TextStyle::Plain, &label), &request.text, &style);
-    }
-}
 
 /// Renders each check's verdict, with the first finding of each violated or inconclusive check.
 pub fn checks_text(judgement: &Judgement) -> String {
@@ -252,10 +66,14 @@ fn each_check(text: &mut Text<'_>, judgement: &Judgement, recorded: Option<&Reco
 pub fn witness_text(report: &Report<'_>, story: &Story) -> String {
     let recorded = Recorded::new(report);
     let mut text = Text::of(story, LOG).whole();
-    write_story(&mut text, story);
-    write_steps(&mut text, story);
+    write_story(&mut text, story, &Limits::DETAILED);
+    write_steps(&mut text, story, &Limits::DETAILED);
     text.end();
-    head(&mut text, &recorded, story.requests);
+    head(
+        &mut text,
+        &recorded,
+        story.guarantees.operations.unwrap_or(story.requests),
+    );
     text.line("Checks");
     each_check(&mut text, report.judgement, Some(&recorded));
     if report.judgement.checks.is_empty() {
@@ -423,46 +241,4 @@ fn expected(expectation: &Expectation) -> String {
         (bugs, _) => format!("with {}", bugs.join(" or ")),
     };
     format!("{verdict}{guarantees} {of}")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn describe(name: &str, codes: bool) -> String {
-        let path = format!("{}/src/witness/{name}.json", env!("CARGO_MANIFEST_DIR"));
-        let text = std::fs::read_to_string(path).unwrap();
-        let story: Story = serde_json::from_str(&text).unwrap();
-        let again = story.command.clone().unwrap_or_default();
-        terminal_text(&story, "runs/latest/report.html", &again).text(codes)
-    }
-
-    #[test]
-    fn a_story_fits_a_small_terminal() {
-        for name in ["defrag-crash", "auth-stale-permissions", "steady"] {
-            let text = describe(name, false);
-            assert!(text.lines().count() <= 20, "{text}");
-            assert!(
-                text.lines().all(|line| line.chars().count() <= TERMINAL),
-                "{text}"
-            );
-            insta::assert_snapshot!(name, text);
-        }
-        // Colour highlights the member's name.
-        let coloured = describe("defrag-crash", true);
-        assert!(
-            coloured.contains("\u{1b}[1;31mm3\u{1b}[0m\u{1b}[1m has different data"),
-            "{coloured}"
-        );
-    }
-
-    #[test]
-    fn control_characters_from_a_store_are_escaped() {
-        let text = describe("hostile", true);
-        assert!(
-            !text.contains('\u{7}') && !text.contains("\u{1b}[2J"),
-            "{text:?}"
-        );
-        assert!(text.lines().count() < 60, "{text}");
-    }
 }

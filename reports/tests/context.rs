@@ -71,7 +71,7 @@ fn noise_does_not_bury_what_only_the_faulty_member_logged() {
         },
     ]);
     let (story, page) = report(&synthetic::defrag_crash(), logs);
-    let terminal = reports::terminal_text(&story, "", "").text(false);
+    let terminal = reports::detailed_text(&story, "", "").text(false);
     let (_, context) = page.split_once("id=\"context-head\"").unwrap();
     let (visible, _) = context.split_once("<details").unwrap();
     for text in [visible, &terminal] {
@@ -106,7 +106,7 @@ fn an_alarm_is_shown_with_the_reason_that_another_member_logged() {
 /// The terminal's summary of a run with these logs, on one line.
 fn terminal(made: &Made, logs: Vec<LogEntry>) -> String {
     let (story, _) = report(made, logs);
-    let text = reports::terminal_text(&story, "", "").text(false);
+    let text = reports::detailed_text(&story, "", "").text(false);
     Vec::from_iter(text.split_whitespace()).join(" ")
 }
 
@@ -292,7 +292,7 @@ fn a_summary_has_only_the_warnings_that_bear_on_the_violation() {
             &synthetic::defrag_crash(),
             vec![entry("m2", 2, LogLevel::Warn, message)],
         );
-        let terminal = reports::terminal_text(&story, "", "").text(false);
+        let terminal = reports::detailed_text(&story, "", "").text(false);
         assert_eq!(terminal.contains(message), is_in_summary, "{terminal}");
         assert!(page.contains(message));
     }

@@ -157,8 +157,16 @@ fn a_kill_is_during_defragmentation_only_if_it_interrupted_the_request() {
         ("m1", 990..997, RESET, "at 1.00 s"),
     ] {
         let mut script = Script::new("stage = 'after-rename'");
+        script.step(1, "defragment", member, time.start, FaultPhase::Begin);
+        script.step(1, "defragment", member, time.end, FaultPhase::End);
         script.ask(member, DEFRAGMENT, time, error);
         script.kill("m2", 995, "kill");
+        let drawn = &crate::pages::figure(&script.made.html())["overview"]["steps"][0];
+        assert_eq!(
+            drawn["crash"] == 1_000_000,
+            expected.starts_with("during"),
+            "{drawn}"
+        );
         assert_says(&script.made, &format!("m2 was killed {expected}"));
     }
 }

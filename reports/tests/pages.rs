@@ -63,6 +63,32 @@ fn every_verdict_has_a_page_that_loads_no_external_resources() {
 }
 
 #[test]
+fn the_overview_has_the_operation_and_its_crash_and_blames_no_member_in_a_pass() {
+    let kinds = |figure: &Value| -> Vec<Value> {
+        let events = figure["overview"]["events"].as_array().unwrap();
+        events.iter().map(|event| event["kind"].clone()).collect()
+    };
+    let failed = figure(&synthetic::defrag_crash().html());
+    let overview = &failed["overview"];
+    assert!(
+        kinds(&failed)[0] == "crash" && kinds(&failed).contains(&"violation".into()),
+        "{overview}"
+    );
+    let crash = &overview["events"][0];
+    let steps = overview["steps"].as_array().unwrap();
+    let step = steps
+        .iter()
+        .find(|step| step["label"] == "defragment m2")
+        .unwrap();
+    assert_eq!(crash["member"], "m2");
+    assert!(step["from"].as_u64() < crash["at"].as_u64(), "{overview}");
+
+    let passed = figure(&synthetic::holds().html());
+    assert_eq!(kinds(&passed), ["crash"]);
+    assert_eq!(passed["faulty"], serde_json::json!([]));
+}
+
+#[test]
 fn report_of_a_truncated_run_says_so() {
     let page = synthetic::partial().html();
     assert!(page.contains("The recording ends early"));

@@ -82,6 +82,7 @@ impl Input {
                 opened => opened.map_err(|error| usage(printable(&format!("{name}: {error:#}")))),
             };
         }
+        runner::run::archive::suggest_directory(path)?;
         if !path.exists() {
             return Err(usage(format!(
                 "{name} does not exist; pass a file or directory"
@@ -212,7 +213,7 @@ pub(super) fn check(args: &CheckArgs) -> anyhow::Result<Conclusion> {
             Err(_) => format!("gauntlet reproduce {}", quoted(&path)),
         };
         let again = story.command.as_ref().unwrap_or(&again);
-        out_painted(&reports::terminal_text(&story, &report, again));
+        out_painted(&reports::detailed_text(&story, &report, again));
         out(format_args!("\n{}", reports::checks_text(&judgement)));
         for line in difference(before.as_ref(), &judgement) {
             outln!("{line}");

@@ -356,9 +356,13 @@ fn conclude(outcomes: &[Outcome], requested_runs: u64) -> Conclusion {
     let runs = Coverage::all_of(judged.count() as u64, requested_runs, "run(s)");
     let requests: u64 = outcomes.iter().map(|outcome| outcome.ops).sum();
     let steps: u64 = outcomes.iter().map(|outcome| outcome.faults).sum();
-    Conclusion::new(exit, runs)
-        .and(Coverage::any(requests, "request(s)"))
-        .and(Coverage::any(steps, "completed step(s)"))
+    let mut conclusion = Conclusion::new(exit, runs);
+    // A pass has already stated the length of its history, which includes the harness's own requests.
+    let mut stories = outcomes.iter().filter_map(|outcome| outcome.story.as_ref());
+    if stories.all(|story| story.guarantees.operations.is_none()) {
+        conclusion = conclusion.and(Coverage::any(requests, "request(s)"));
+    }
+    conclusion.and(Coverage::any(steps, "completed step(s)"))
 }
 
 impl Args {

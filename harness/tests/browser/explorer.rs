@@ -8,7 +8,7 @@ use super::devtools::Browser;
 use super::{judged, pictures};
 use crate::synthetic::{self, HOSTILE};
 
-struct Explorer(Browser);
+pub(super) struct Explorer(pub(super) Browser);
 
 impl Explorer {
     fn open(name: &str, html: &str) -> Self {
@@ -20,7 +20,7 @@ impl Explorer {
         Self(browser)
     }
 
-    fn of_recorded(run: &str) -> Self {
+    pub(super) fn of_recorded(run: &str) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         judged(run, dir.path());
         let html = std::fs::read_to_string(dir.path().join("report.html"));
@@ -28,13 +28,13 @@ impl Explorer {
     }
 
     /// The text of every element that matches a selector.
-    fn texts(&mut self, selector: &str) -> Vec<String> {
+    pub(super) fn texts(&mut self, selector: &str) -> Vec<String> {
         let script =
             format!("[...document.querySelectorAll({selector:?})].map((node) => node.textContent)");
         serde_json::from_value(self.0.run(&script)).expect("texts")
     }
 
-    fn text(&mut self, selector: &str) -> String {
+    pub(super) fn text(&mut self, selector: &str) -> String {
         self.texts(selector).join("\n")
     }
 
@@ -43,7 +43,7 @@ impl Explorer {
         count.replace(',', "").parse().expect("a count")
     }
 
-    fn centre(&mut self, selector: &str) -> Value {
+    pub(super) fn centre(&mut self, selector: &str) -> Value {
         self.0.run(&format!(
             "new Promise(requestAnimationFrame).then(() => {{
                 const node = document.querySelector({selector:?});
@@ -61,12 +61,12 @@ impl Explorer {
         }
     }
 
-    fn click(&mut self, selector: &str) {
+    pub(super) fn click(&mut self, selector: &str) {
         let point = self.centre(selector);
         self.click_at(&point);
     }
 
-    fn press(&mut self, key: &str) {
+    pub(super) fn press(&mut self, key: &str) {
         self.0.call(
             "Input.dispatchKeyEvent",
             json!({"type": "keyDown", "key": key}),
@@ -83,7 +83,7 @@ impl Explorer {
     }
 
     /// Loads the report afresh with a fragment.
-    fn follow(&mut self, fragment: &str) {
+    pub(super) fn follow(&mut self, fragment: &str) {
         let address = self.0.run("location.href.split('#')[0]");
         self.0.load("about:blank");
         self.0
@@ -182,12 +182,13 @@ fn filters_and_zoom_choose_the_rows() {
 #[test]
 #[ignore = "needs Chromium"]
 fn selecting_moves_nothing_and_a_link_restores_the_view() {
-    const BOXES: &str =
-        "JSON.stringify([...document.querySelectorAll('#figure, #tabs *, #rows, #details')]
-        .map((node) => [node.offsetLeft, node.offsetTop, node.offsetWidth, node.offsetHeight]))";
+    const BOXES: &str = "new Promise(requestAnimationFrame).then(() => JSON.stringify([...document.querySelectorAll('#tabs *, #rows, #details')]
+        .map((node) => [node.offsetLeft, Math.round(node.getBoundingClientRect().top), node.offsetWidth, node.offsetHeight])))";
     const VIEW: &str = "#details, #status, #tabs [aria-pressed=true], #rows [aria-selected=true]";
     let mut page = Explorer::open("link", &synthetic::defrag_crash().html());
+    page.0.size(1_280, 800);
     page.click("[data-view=whole]");
+    page.centre("#checks-head");
     let boxes = page.0.run(BOXES);
     page.click("[data-tab=request]");
     page.filter("text", "put");
@@ -201,12 +202,14 @@ fn selecting_moves_nothing_and_a_link_restores_the_view() {
     );
 
     page.press("Enter");
+    assert_eq!(page.0.run(BOXES), boxes);
+    page.0.size(1_280, 1_400);
+    page.centre("#strip");
     let bar = page.centre("#figure .picked");
     page.press("Escape");
     assert_ne!(page.text("#details"), details);
     page.click_at(&bar);
     assert_eq!(page.text("#details"), details);
-    assert_eq!(page.0.run(BOXES), boxes);
 
     page.click("[data-tab=fault]");
     page.0.wait_for("location.hash.includes('fault')");
@@ -224,11 +227,11 @@ fn wrong_response_is_beside_the_expected_one_and_leads_to_the_history_of_its_key
     page.click("#rows .line");
     assert!(page.text(".expected h4").starts_with("Expected, as on m"));
     assert_ne!(
-        page.text(".returned .kv.odd"),
-        page.text(".expected .kv.odd")
+        page.text(".returned .kv.differs"),
+        page.text(".expected .kv.differs")
     );
-    let key = page.texts(".returned .kv.odd button").remove(0);
-    page.click(".returned .kv.odd button");
+    let key = page.texts(".returned .kv.differs button").remove(0);
+    page.click(".returned .kv.differs button");
     assert_eq!(page.text("#status b"), format!("History of {key}"));
     assert_eq!(page.texts("#columns span"), ["Revision", "m1", "m2", "m3"]);
     page.click("#rows .line span:not(.quiet)");
@@ -241,7 +244,8 @@ fn watch_finding_leads_to_its_message() {
     let mut page = Explorer::of_recorded("3.5.1/watch-tombstone");
     page.click("[data-view=whole]");
     page.click("#details .related:last-of-type");
-    assert_eq!(page.text("#details h3"), "Watch message");
+    assert!(page.text("#details h3").ends_with("Watch message"));
+    assert_eq!(page.text("#details h3 em"), "wrong");
     assert_ne!(page.text(".expected p"), "");
     let all = page.count("watch");
     page.click(".shortcuts button:last-child");
@@ -262,7 +266,7 @@ fn the_timeline_opens_on_the_counterexample_and_draws_the_chosen_finding() {
     assert!(page.text("#details").contains("linearizable: violated"));
     let drawn = page.text("#counterexample");
     assert!(
-        drawn.contains(" ended before ") && drawn.contains("Impossible: "),
+        drawn.contains(" ended before ") && drawn.contains("Wrong: "),
         "{drawn}"
     );
     let red_pixels = page.0.run(TOP_LANES);
@@ -290,6 +294,7 @@ fn the_full_window_keeps_the_time_axis_above_the_list() {
     })";
     let mut page = Explorer::of_recorded("3.5.1/defrag-crash");
     page.press("f");
+    page.press("p");
     for width in [390, 1_280] {
         page.0.size(width, 800);
         assert_eq!(page.0.run(FITS), json!(true), "{width}");

@@ -1,6 +1,6 @@
 // Draws the requests that prove a finding in the top lanes, one each, and lets the reader choose the finding.
 import { ROOM } from "./axes.js";
-import { evidenceOf, findRow, impossibleOf, run, sortedFindings } from "./data.js";
+import { evidenceOf, findRow, run, sortedFindings, wrongRowsOf } from "./data.js";
 import { byId } from "./dom.js";
 import { isInView, observers, reveal, state } from "./state.js";
 import { outcomeOf, printable, sourceOf, unpadded } from "./words.js";
@@ -33,8 +33,7 @@ export function drawCounterexample(sheet, paint) {
   if (!sheet.ceiling) return;
   const { ctx, colour } = paint, bands = sheet.evidence, rows = bands.map(({ rows }) => rows[0]);
   paint.fill(colour.faint, 0, ROOM.axis + sheet.ceiling, sheet.right, 1);
-  if (!bands.length) return paint.text(state.finding ? "This finding cites no request." : "Choose a finding.", sheet.left, ROOM.axis + 22);
-  const impossible = impossibleOf(state.finding);
+  const wrong = wrongRowsOf(state.finding);
   bands.forEach((band, i) => {
     const row = rows[i], y = barTop(band);
     ctx.globalAlpha = 0.3;
@@ -42,13 +41,13 @@ export function drawCounterexample(sheet, paint) {
       paint.fill(colour.faint, sheet.x(other.at), y + 2, Math.max(sheet.x(other.until) - sheet.x(other.at) - 1, 0.5), BAR_HEIGHT - 4);
     }
     ctx.globalAlpha = 1;
-    if (isInView(row)) paint.fill(row === impossible ? colour.odd : colour.ink, sheet.x(row.at), y, barEnd(sheet, row) - sheet.x(row.at), BAR_HEIGHT);
+    if (isInView(row)) paint.fill(wrong.includes(row) ? colour.odd : colour.ink, sheet.x(row.at), y, barEnd(sheet, row) - sheet.x(row.at), BAR_HEIGHT);
   });
   for (const [earlier, later] of forcedOrder(rows).filter((pair) => pair.some(isInView))) {
     const from = barTop(bands[rows.indexOf(earlier)]) + BAR_HEIGHT / 2, to = barTop(bands[rows.indexOf(later)]);
     drawArrow(paint, sheet.x(earlier.until), from, sheet.x(later.at) + 2, to);
   }
-  bands.forEach((band, i) => drawLabels(sheet, paint, band, rows[i] === impossible));
+  bands.forEach((band, i) => drawLabels(sheet, paint, band, wrong.includes(rows[i])));
 }
 
 /**
@@ -61,25 +60,18 @@ function drawArrow({ ctx, colour, fill }, x1, y1, x2, y2) {
   ctx.fill(new Path2D(`M${x2} ${y2}l-4.5-8h9z`));
 }
 
-/** @type {(paint: Paint, words: string, room: number) => string} */
-function shortenTo(paint, words, room) {
-  let length = Math.min(words.length, Math.ceil(room / 4));
-  while (length > 0 && !paint.fits(words.slice(0, length) + "…", room)) length--;
-  return length < words.length ? words.slice(0, length) + "…" : words;
-}
-
 /** @param {Row} row */
 const responseOf = (row) => (row.revision > 0 && row.kind !== "watch" ? `revision ${row.revision}, ` : "") + outcomeOf(row);
 
-/** @type {(sheet: Sheet, paint: Paint, band: Band, isImpossible: boolean) => void} */
-function drawLabels(sheet, paint, band, isImpossible) {
+/** @type {(sheet: Sheet, paint: Paint, band: Band, isWrong: boolean) => void} */
+function drawLabels(sheet, paint, band, isWrong) {
   const { ctx, colour } = paint, [row] = band.rows, y = barTop(band) + BAR_HEIGHT, room = sheet.right - sheet.left;
-  const fill = isImpossible ? colour.odd : colour.ink;
-  paint.text(shortenTo(paint, band.name, sheet.left + 8), 0, y, fill);
-  if (!run.generic) paint.text(shortenTo(paint, row.members, sheet.left - 4), 0, y + 14, fill);
+  const fill = isWrong ? colour.odd : colour.ink;
+  paint.text(paint.shorten(band.name, sheet.left - 4), 0, y, fill);
+  if (!run.generic) paint.text(paint.shorten(row.members, sheet.left - 4), 0, y + 14, fill);
   paint.setFont("600 12px");
-  const remark = (isImpossible ? "Impossible: " : "") + (isInView(row) ? "" : "(outside the zoom) ");
-  const words = shortenTo(paint, `${remark}${shortenTo(paint, unpadded(row.text), room / 3)} → ${responseOf(row)}`, Math.min(room, 720));
+  const remark = (isWrong ? "wrong: " : "") + (isInView(row) ? "" : "(outside the zoom) ");
+  const words = paint.shorten(`${remark}${paint.shorten(unpadded(row.text), room / 3)} → ${responseOf(row)}`, Math.min(room, 720));
   const { width } = ctx.measureText(words), x = Math.max(Math.min(sheet.x(row.at), sheet.right - width), sheet.left);
   paint.fill(colour.page, x, y + 3, width, 13);
   paint.name(words, x, y + 14, fill);
@@ -87,11 +79,11 @@ function drawLabels(sheet, paint, band, isImpossible) {
 
 /** The drawing in words, for screen readers. */
 function describeCounterexample() {
-  const rows = evidenceOf(state.finding), impossible = impossibleOf(state.finding);
+  const rows = evidenceOf(state.finding);
   /** @param {Row} row */
   const name = (row) => `${sourceOf(row)}'s ${unpadded(row.text)}`;
   const order = forcedOrder(rows).map(([earlier, later]) => `${name(earlier)} ended before ${name(later)} began.`);
-  return [...order, impossible ? `Impossible: ${name(impossible)}, ${responseOf(impossible)}.` : ""].join(" ");
+  return [...order, ...wrongRowsOf(state.finding).map((row) => `Wrong: ${name(row)}${run.generic ? "" : " on " + row.members}, ${responseOf(row)}.`)].join(" ");
 }
 
 export function startCounterexample() {

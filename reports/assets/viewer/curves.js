@@ -1,16 +1,18 @@
-// Draws each member's revision over time. A member is highlighted from the time it diverged.
-import { ROOM, round } from "./axes.js";
-import { above, revisionAt, run } from "./data.js";
+// Draws each member's revision over time. A member is highlighted while it is faulty.
+import { ROOM, curvesIn, round } from "./axes.js";
+import { above, isFaulty, revisionAt, run } from "./data.js";
 import { memberColour } from "./paint.js";
 import { count, listed } from "./words.js";
-/** @import { Sheet } from "./axes.js" */
+/** @import { Scale } from "./axes.js" */
 /** @import { Paint } from "./paint.js" */
 
-/** @type {(sheet: Sheet, paint: Paint) => void} */
+/** @typedef {Scale & { floor: number, plot: number }} Plot `floor` is its lower edge, and `plot` its height. */
+
+/** @type {(sheet: Plot, paint: Paint) => void} */
 export function drawCurves(sheet, paint) {
   const { from, until, floor, plot, left, right } = sheet, { ctx, colour } = paint;
   let lowest = Infinity, highest = 0;
-  const shown = run.curves.filter(({ at }) => sheet.shows(at[0], at[at.length - 1]));
+  const shown = curvesIn(sheet);
   for (const { at, revision } of shown) {
     const first = above(at, from), last = Math.max(above(at, until) - 1, 0);
     lowest = Math.min(lowest, revision[Math.min(first, last)]);
@@ -21,23 +23,23 @@ export function drawCurves(sheet, paint) {
   /** @param {number} revision */
   const y = (revision) => floor - ((revision - lowest) / range) * (plot - 16);
 
-  const tick = round(range / 6);
+  paint.text("Revision", 0, floor - plot + 4);
+  const tick = round(Math.max(range * 14 / (plot - 16), 1));
   ctx.textAlign = "right";
   for (let revision = Math.ceil(lowest / tick) * tick; revision <= lowest + range; revision += tick) {
     paint.fill(colour.line, left, y(revision), right - left, 1);
     paint.text(count(revision), left - 8, y(revision) + 4);
   }
   ctx.textAlign = "left";
-  paint.text("Revision", 0, sheet.ceiling + ROOM.top);
 
   ctx.save();
   ctx.beginPath();
-  ctx.rect(left, sheet.ceiling + ROOM.axis, right - left + ROOM.right, floor + 6 - sheet.ceiling - ROOM.axis);
+  ctx.rect(left, floor - plot, right - left + ROOM.right, plot + 6);
   ctx.clip();
   /** @param {number} time */
   const x = (time) => left + (time - from) * sheet.scale;
   /** @type {(member: number, time: number) => boolean} */
-  const differs = (member, time) => run.odd.includes(member) && time >= (run.since ?? 0);
+  const differs = (member, time) => isFaulty(run.members[member], time);
   /** @type {(member: number, odd: boolean, draw: () => void, dashed?: number[]) => void} */
   const stroke = (member, odd, draw, dashed = []) => {
     ctx.save();
@@ -86,17 +88,17 @@ export function drawCurves(sheet, paint) {
 }
 
 /**
- * Labels each curve with its member and last revision. Curves that end close together share a label.
- * @type {(sheet: Sheet, paint: Paint, y: (revision: number) => number) => void}
+ * Labels each curve with its member and last revision. Curves that end close together share a label, unless only one is faulty.
+ * @type {(sheet: Plot, paint: Paint, y: (revision: number) => number) => void}
  */
 function nameCurves(sheet, paint, y) {
   const { until, right } = sheet;
-  const ends = run.members.map((_, member) => ({ member, revision: revisionAt(member, until) ?? 0 }));
+  const ends = run.members.map((_, member) => ({ member, revision: revisionAt(member, until) ?? 0, odd: isFaulty(run.members[member], until) }));
   /** @type {(typeof ends)[]} */
   const groups = [];
   for (const end of ends.filter(({ revision }) => revision).sort((a, b) => a.revision - b.revision)) {
-    const group = groups.at(-1);
-    if (group && y(group[0].revision) - y(end.revision) < 14) group.push(end);
+    const group = groups.findLast(([{ odd }]) => odd === end.odd);
+    if (group && y(group[0].revision) - y(end.revision) < (end.odd ? 32 : 14)) group.push(end);
     else groups.push([end]);
   }
   paint.ctx.textAlign = "right";
@@ -104,11 +106,11 @@ function nameCurves(sheet, paint, y) {
     const names = group.map(({ member }) => member).sort((a, b) => a - b).map((member) => run.members[member]);
     const [lowest, highest] = [group[0].revision, group[group.length - 1].revision];
     const revisions = lowest === highest ? count(lowest) : `${count(lowest)} to ${count(highest)}`;
-    const odd = group.every(({ member }) => run.odd.includes(member));
+    const [{ odd }] = group;
     const own = group.length === 1 ? memberColour(group[0].member) : "ink";
     // The label goes above its curve, or below if another curve is just above.
     const crowded = groups[i + 1] && y(highest) - y(groups[i + 1][0].revision) < 32;
-    paint.name(`${listed(names)}: ${revisions}`, right, Math.min(crowded ? y(lowest) + 17 : y(highest) - 8, sheet.floor + 4), paint.colour[odd ? "odd" : own]);
+    paint.name(`${listed(names)}: ${revisions}`, right - 4, Math.min(crowded ? y(lowest) + 17 : y(highest) - 8, sheet.floor + 4), paint.colour[odd ? "odd" : own]);
   });
   paint.ctx.textAlign = "left";
 }

@@ -7,9 +7,11 @@
  * @typedef {{ key: string, value: string | null, modified: number, created: number, version: number, lease: string | null }} Version
  * @typedef {{ role: typeof ROLES[number], version: Version }} Shown
  * @typedef {{ of: RowId, text: string, peer: RowId | null }} Expected
- * @typedef {{ mark: string | null, notes: string[], untimed: boolean, cites: RowId[], expected: Expected[], impossible: RowId | null, placement?: Placement }} Extra
+ * @typedef {{ mark: string | null, notes: string[], untimed: boolean, cites: RowId[], expected: Expected[], wrong: RowId[], placement?: Placement }} Extra
  * @typedef {{ part: number, step: { position: number, before: string, after: string, pending: boolean } | null, end: string | null }} Placement
  * @typedef {{ client: number | null, member: string, rows: Row[] }} Lane
+ * @typedef {{ members: string[], from: number, until: number, label: string, crash: number | null }} Step
+ * @typedef {{ kind: "crash" | "exit" | "divergence" | "violation", member: string | null, at: number, caption: string | null }} RunEvent
  * @typedef {(number | [number])[]} Deltas
  */
 
@@ -32,6 +34,7 @@
  * @property {Extra | null} extra
  * @property {number} lane The index of its lane, or −1.
  * @property {boolean} isCited
+ * @property {boolean} isWrong Whether any finding marks this response as wrong.
  * @property {boolean} isMatch Whether the row passes the current filters.
  */
 
@@ -49,9 +52,8 @@
 /**
  * @typedef {object} Run
  * @property {string[]} members
- * @property {number[]} odd The indexes of the faulty members.
- * @property {number[]} wrong The indexes of the members that sent the wrong responses of the proof.
- * @property {number | null} since When they diverged.
+ * @property {{ member: string, from: number, until: number }[]} faulty
+ * @property {{ started: number[], steps: Step[], events: RunEvent[] }} overview
  * @property {number | null} moment The time of the violation.
  * @property {number | null} opening The number of the finding on which the timeline opens.
  * @property {string} prefix The text before the number in a client's name.
@@ -89,6 +91,7 @@ export async function load(packed) {
   run.lanes = groupLanes(run.rows);
   run.lanes.forEach(({ rows }, lane) => rows.forEach((row) => (row.lane = lane)));
   for (const row of findRows(table.cited)) row.isCited = true;
+  for (const row of allFindings().flatMap(wrongRowsOf)) row.isWrong = true;
 }
 
 /** @param {Deltas} deltas */
@@ -111,7 +114,7 @@ function decodeRows(table) {
     kind, number: number[i], at: at[i], until: at[i] + (table.took[i] ?? run.end - at[i]), hasEnd: table.took[i] !== null,
     members: table.members[i], client: table.client[i], severity: SEVERITIES[table.severity[i]],
     text: table.text[i], result: table.result[i], revision: revision[i], watch: table.watch[i],
-    tags: table.tags[i], shown: table.shown[i].map(decodeShown), extra: table.extra[i], lane: -1, isCited: false, isMatch: true,
+    tags: table.tags[i], shown: table.shown[i].map(decodeShown), extra: table.extra[i], lane: -1, isCited: false, isWrong: false, isMatch: true,
   });
   return new Map(table.kinds.map(([kind, length]) => [kind, Array.from({ length }, () => decodeRow(kind, nextRow++))]));
 }
@@ -170,7 +173,19 @@ export const sortedFindings = () => allFindings().toSorted((a, b) => Number(b.se
 export const isWatchRequest = (row) => row.watch !== null && row.kind !== "watch";
 
 /** @param {Row | null} finding */
-export const impossibleOf = (finding) => (finding?.extra?.impossible ? findRow(finding.extra.impossible) : null);
+export const wrongRowsOf = (finding) => findRows(finding?.extra?.wrong ?? []);
+
+/**
+ * Whether a row has the colour that means "wrong". A sound member can log errors too.
+ * @param {Row} row
+ */
+export const showsFailure = ({ isWrong, severity, kind }) => isWrong || (severity === "error" && kind !== "log");
+
+/**
+ * Whether a member was faulty at any time of a period.
+ * @type {(name: string, from: number, until?: number) => boolean}
+ */
+export const isFaulty = (name, from, until = from) => run.faulty.some((period) => period.member === name && period.from <= until && from <= period.until);
 
 /** The maximum number of requests that are drawn for one finding. */
 const EVIDENCE_MAX = 5;
@@ -180,9 +195,9 @@ const EVIDENCE_MAX = 5;
  * @param {Row | null} finding
  */
 export function evidenceOf(finding) {
-  const cited = findRows(finding?.extra?.cites ?? []), impossible = impossibleOf(finding);
+  const cited = findRows(finding?.extra?.cites ?? []), wrong = wrongRowsOf(finding);
   const rows = cited.filter((row) => !isWatchRequest(row) || !cited.some(({ kind, watch }) => kind === "watch" && watch === row.watch));
-  const first = [...new Set(rows)].sort((a, b) => Number(b === impossible) - Number(a === impossible)).slice(0, EVIDENCE_MAX);
+  const first = [...new Set(rows)].sort((a, b) => Number(wrong.includes(b)) - Number(wrong.includes(a))).slice(0, EVIDENCE_MAX);
   return first.sort((a, b) => a.at - b.at);
 }
 

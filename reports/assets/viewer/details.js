@@ -1,6 +1,6 @@
 // The pane that shows the selected row in full.
-import { allFindings, findRow, findRows, impossibleOf, run, sortedFindings } from "./data.js";
-import { button, byId, element } from "./dom.js";
+import { allFindings, findRow, findRows, run, showsFailure, sortedFindings, wrongRowsOf } from "./data.js";
+import { button, byId, element, wrongTag } from "./dom.js";
 import { orderDetails } from "./order.js";
 import { reveal, select, state, update } from "./state.js";
 import { count, countPadding, lasting, moment, sourceOf, unpadded, valueText } from "./words.js";
@@ -25,7 +25,7 @@ const titled = (title, nodes) => (nodes.length ? [element("h4", "", title), ...n
 function rowLink(row) {
   const origin = [row.extra?.untimed ? "" : moment(row.at), !run.generic && row.members, row.kind === "finding" ? row.extra?.mark : sourceOf(row)];
   const text = row.kind === "watch" ? `${row.text}: ${row.result}` : row.text;
-  return button("related", () => select(row), element("span", "quiet", origin.filter(Boolean).join(" · ")), " ", unpadded(text));
+  return button("related", () => select(row), element("span", "quiet", origin.filter(Boolean).join(" · ")), " ", wrongTag(row), unpadded(text));
 }
 
 /** @param {Row} row */
@@ -34,7 +34,7 @@ function headline(row) {
   const duration = !row.hasEnd ? "no end recorded" : !run.tick && row.until > row.at && `took ${lasting(row.until - row.at)}`;
   const facts = [(isRequest(row) || row.client !== null) && sourceOf(row), !run.generic && row.members, time, duration];
   return [
-    element("h3", "", TITLES[row.kind], isRequest(row) ? ` ${row.number}` : ""),
+    element("h3", "", wrongTag(row), TITLES[row.kind], isRequest(row) ? ` ${row.number}` : ""),
     element("p", "quiet", facts.filter(Boolean).join(" · ")),
   ];
 }
@@ -60,7 +60,7 @@ function keyValue({ role, version }, differs) {
   const facts = Object.entries(fields).filter(([, value]) => value).map((field) => field.join(" "));
   const key = button("link", () => update({ historyKey: version.key }), version.key);
   key.title = "Show this key's history on each member";
-  return element("div", differs ? "kv odd" : "kv",
+  return element("div", differs ? "kv differs" : "kv",
     element("pre", "", key, " ", countPadding(valueText(version))), element("p", "quiet", (role === "read" ? "" : role + ": ") + facts.join(", ")));
 }
 
@@ -97,7 +97,7 @@ function comparison(row, findings) {
   const [peer] = findRows(expected.flatMap(({ peer }) => (peer ? [peer] : [])));
   const texts = [...new Set(expected.map(({ text }) => text))].map((text) => element("p", "", text));
   return element("div", "comparison",
-    element("div", "returned", ...titled(`Returned by ${row.members}`, response(row, peer ? isMissingFrom(peer) : isNamedBy(findings)))),
+    element("div", row.isWrong ? "returned wrong" : "returned", ...titled(`Returned by ${row.members}`, response(row, peer ? isMissingFrom(peer) : isNamedBy(findings)))),
     element("div", "expected", ...(peer ? titled(`Expected, as on ${peer.members}`, response(peer, isMissingFrom(row))) : titled("Expected", texts))));
 }
 
@@ -106,9 +106,9 @@ function findingDetails(finding) {
   const { text, result, extra } = finding;
   const [expected] = extra?.expected ?? [], wrong = expected && findRow(expected.of);
   return [
-    element("p", "odd", result),
+    element("p", showsFailure(finding) ? "odd" : "", result),
     element("p", "", text),
-    ...orderDetails(impossibleOf(finding)),
+    ...orderDetails(wrongRowsOf(finding)[0] ?? null),
     element("ul", "quiet", ...(extra?.notes ?? []).map((note) => element("li", "", unpadded(note)))),
     ...titled("Evidence", findRows(extra?.cites ?? []).map(rowLink)),
     (wrong && comparison(wrong, [finding])) ?? "",

@@ -7,6 +7,8 @@ export const byId = (id) => /** @type {HTMLElement} */ (document.getElementById(
 /** @param {string} selector */
 export const selectAll = (selector) => /** @type {HTMLElement[]} */ ([...document.querySelectorAll(selector)]);
 
+export const isFullWindow = () => byId("viewer").classList.contains("full");
+
 /**
  * @param {string} name
  * @param {string} className
@@ -18,6 +20,9 @@ export function element(name, className, ...children) {
   node.append(...children.map((child) => (typeof child === "string" ? printable(child) : child)));
   return node;
 }
+
+/** @param {{ isWrong: boolean }} row */
+export const wrongTag = ({ isWrong }) => (isWrong ? element("em", "wrong", "wrong") : "");
 
 /**
  * @param {string} className

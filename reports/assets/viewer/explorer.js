@@ -1,7 +1,7 @@
 // The panel below the figure: tabs, filters, and the list of the rows in view.
-import { partitionPoint, run } from "./data.js";
+import { isFaulty, partitionPoint, run, showsFailure } from "./data.js";
 import { showDetails } from "./details.js";
-import { button, byId, element, onKeys, selectAll } from "./dom.js";
+import { button, byId, element, onKeys, selectAll, wrongTag } from "./dom.js";
 import { hover } from "./figure.js";
 import { filterError, tabOf } from "./filter.js";
 import { historyListing } from "./history.js";
@@ -23,11 +23,11 @@ const filterInputs = /** @type {HTMLInputElement[]} */ (selectAll("#filters [nam
 /** @param {Row} row */
 function recordLine(row) {
   const member = run.members.indexOf(row.members);
-  const line = element("div", `line record ${row.severity} ${row.isCited ? "cited" : ""}`,
+  const line = element("div", `line record ${row.severity} ${row.isCited ? "cited" : ""} ${showsFailure(row) ? "failure" : ""}`,
     element("span", "quiet", row.extra?.untimed ? "–" : moment(row.at)),
-    element("span", member < 0 ? "" : run.odd.includes(member) ? "odd" : memberColour(member), run.members.length > 1 && row.members === run.members.join(" ") ? "all" : row.members),
+    element("span", member < 0 ? "" : isFaulty(row.members, row.at, row.until) ? "odd" : memberColour(member), run.members.length > 1 && row.members === run.members.join(" ") ? "all" : row.members),
     element("span", "quiet", sourceOf(row)),
-    element("span", "text", unpadded(row.text.slice(0, 2000)), " ", element("span", "quiet", outcomeOf(row))),
+    element("span", "text", wrongTag(row), unpadded(row.text.slice(0, 2000)), " ", element("span", "quiet", outcomeOf(row))),
     element("span", "quiet", row.revision > 0 ? String(row.revision) : ""));
   line.onclick = () => select(row);
   line.ondblclick = () => reveal(row);

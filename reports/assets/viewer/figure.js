@@ -3,10 +3,10 @@ import { ROOM, drawAxes, layout } from "./axes.js";
 import { drawCounterexample } from "./counterexample.js";
 import { drawCurves } from "./curves.js";
 import { revisionAt, run } from "./data.js";
-import { byId, element } from "./dom.js";
+import { byId, element, isFullWindow } from "./dom.js";
 import { bandsOf, drawLanes } from "./lanes.js";
 import { drawOrder } from "./order.js";
-import { painter } from "./paint.js";
+import { keepDrawn, painter } from "./paint.js";
 import { isInView, observers, state } from "./state.js";
 import { drawLeaders, drawOutages, drawTracks } from "./tracks.js";
 import { count, moment, outcomeOf, sourceOf, unpadded } from "./words.js";
@@ -24,28 +24,19 @@ export const overlays = { cursor: element("i", "cursor"), range: element("i", "r
  * @type {Sheet}
  */
 export let drawn;
-let pendingFrame = 0;
 
-function draw(width = figure.clientWidth, plot = figure.closest(".full") ? 90 : 150, density = devicePixelRatio) {
-  drawn = layout(Math.max(width, 200), plot);
-  canvas.width = Math.round(width * density);
-  canvas.height = Math.round(drawn.height * density);
-  const ctx = /** @type {CanvasRenderingContext2D} */ (canvas.getContext("2d"));
-  ctx.scale(density, density);
-  const paint = painter(ctx);
+/** @type {(width: number, density: number) => void} */
+function draw(width, density) {
+  const panel = byId("explorer"), panelTop = panel.getBoundingClientRect().top;
+  drawn = layout(width, isFullWindow() ? innerHeight - byId("sheet").offsetTop : null);
+  const paint = painter(canvas, width, drawn.height, density);
+  // The figure's height depends on the view, but the panel must not move while the reader uses it.
+  if (panel.contains(document.activeElement)) scrollBy(0, panel.getBoundingClientRect().top - panelTop);
   for (const layer of [drawOutages, drawAxes, drawCurves, drawLeaders, drawTracks, drawLanes, drawOrder, drawCounterexample]) layer(drawn, paint);
   axisCanvas.width = canvas.width;
   axisCanvas.height = Math.round(ROOM.axis * density);
   if (canvas.width) axisCanvas.getContext("2d")?.drawImage(canvas, 0, 0);
   outlineSelection();
-}
-
-/** Coalesces redraws to one per animation frame. */
-function redraw() {
-  pendingFrame ||= requestAnimationFrame(() => {
-    pendingFrame = 0;
-    draw();
-  });
 }
 
 /**
@@ -97,20 +88,10 @@ function describeMembers(time) {
 export function startFigure() {
   figure.append(canvas, ...Object.values(overlays));
   byId("axis").append(axisCanvas);
-  draw();
+  const redraw = keepDrawn(figure, draw);
   hover(null);
   observers.push(({ view, filters }) => {
     if (!view && !filters) outlineSelection();
     redraw();
-  });
-  new ResizeObserver(redraw).observe(figure);
-  matchMedia("(prefers-color-scheme: dark)").onchange = redraw;
-  addEventListener("beforeprint", () => {
-    document.documentElement.dataset.paper = "";
-    draw(700, 100, 4);
-  });
-  addEventListener("afterprint", () => {
-    delete document.documentElement.dataset.paper;
-    draw();
   });
 }

@@ -63,7 +63,7 @@ export function historyListing(key) {
     render(line) {
       const { revision, seen, isDisputed } = lines[line];
       const cells = run.members.map((name) => historyCell(seen.filter(({ row }) => row.members === name)));
-      return element("div", `line versions ${isDisputed ? "error" : ""}`, element("span", "quiet", String(revision)), ...cells);
+      return element("div", `line versions ${isDisputed ? "failure" : ""}`, element("span", "quiet", String(revision)), ...cells);
     },
     rowOf: (line) => lines[line].seen[0].row,
     lineOf({ shown }) {

@@ -92,12 +92,6 @@ function listenToViewControls() {
     observers.push(() => (control.ariaPressed = String(clampView(view).join() === state.view.join())));
   }
   for (const control of selectAll("[data-zoom]")) control.onclick = () => zoom(Number(control.dataset.zoom));
-  const slider = /** @type {HTMLInputElement} */ (byId("place")), room = () => run.end - run.start - viewSpan();
-  slider.oninput = () => pan(run.start + (slider.valueAsNumber / 1000) * room() - state.view[0]);
-  observers.push(() => {
-    slider.disabled = room() < 1;
-    if (!slider.disabled) slider.valueAsNumber = ((state.view[0] - run.start) / room()) * 1000;
-  });
   byId("views").hidden = false;
 }
 

@@ -1,8 +1,8 @@
 // Draws the order of a history that is not etcd's, and shows the model's states. `reports::imported::order` finds both.
 import { ROOM } from "./axes.js";
-import { allFindings, impossibleOf, run } from "./data.js";
+import { allFindings, run, wrongRowsOf } from "./data.js";
 import { button, element } from "./dom.js";
-import { memberColour } from "./paint.js";
+import { CROSS, memberColour } from "./paint.js";
 import { select, state } from "./state.js";
 import { count } from "./words.js";
 /** @import { Sheet } from "./axes.js" */
@@ -36,7 +36,7 @@ export function startOrder() {
  * @param {Point[]} points
  */
 function spreadPoints(points) {
-  const latest = impossibleOf(allFindings()[0] ?? null)?.until ?? run.end;
+  const latest = wrongRowsOf(allFindings()[0] ?? null)[0]?.until ?? run.end;
   for (let first = 0, end = 0; first < points.length; first = end) {
     const from = points[first].row.at;
     let until = latest;
@@ -48,9 +48,9 @@ function spreadPoints(points) {
 
 /** @type {(sheet: Sheet, paint: Paint) => void} */
 export function drawOrder(sheet, paint) {
-  if (!orders.size) return;
-  const { ctx, colour } = paint, width = sheet.right - sheet.left, impossible = impossibleOf(state.finding);
-  const chosen = (state.selected?.kind === "finding" ? impossible : state.selected)?.extra?.placement?.part;
+  if (!orders.size || !sheet.members.length) return;
+  const { ctx, colour } = paint, width = sheet.right - sheet.left, [wrong] = wrongRowsOf(state.finding);
+  const chosen = (state.selected?.kind === "finding" ? wrong : state.selected)?.extra?.placement?.part;
   const bands = new Map(sheet.members.flatMap(({ lanes }) => lanes).map((band) => [band.rows[0].lane, band]));
   /** @param {Point} point */
   const isVisible = ({ row, at }) => row.isMatch && sheet.shows(at, at);
@@ -62,7 +62,7 @@ export function drawOrder(sheet, paint) {
    */
   const locate = ({ row, at }) => {
     const { top, height } = bands.get(row.lane) ?? sheet.members[0].track;
-    return `${sheet.left + (at - sheet.from) * sheet.scale} ${top + height * 0.85}`;
+    return `${sheet.left + (at - sheet.from) * sheet.scale} ${top + height / 2 + Math.min(height * 0.4, 9)}`;
   };
   ctx.save();
   ctx.clip(new Path2D(`M${sheet.left} 0h${width}V${sheet.height}H${sheet.left}z`));
@@ -79,9 +79,9 @@ export function drawOrder(sheet, paint) {
       ctx.fill(new Path2D(`M${locate(point)}m0 ${-radius}a${radius} ${radius} 0 1 0 0.01 0z`));
     }
   }
-  if (impossible?.isMatch && impossible.extra?.placement) {
-    const last = orders.get(impossible.extra.placement.part)?.at(-1);
-    drawDeadEnd(paint, last?.row.isMatch ? locate(last) : null, locate({ row: impossible, at: impossible.until }));
+  if (wrong?.isMatch && wrong.extra?.placement) {
+    const last = orders.get(wrong.extra.placement.part)?.at(-1);
+    drawDeadEnd(paint, last?.row.isMatch ? locate(last) : null, locate({ row: wrong, at: wrong.until }));
   }
   ctx.restore();
 }
@@ -90,15 +90,13 @@ export function drawOrder(sheet, paint) {
  * Draws a dashed line from the order's last point to a cross on the operation that fits nowhere.
  * @type {(paint: Paint, from: string | null, to: string) => void}
  */
-function drawDeadEnd({ ctx, colour }, from, to) {
+function drawDeadEnd({ ctx, colour, symbol }, from, to) {
   ctx.globalAlpha = 1;
   ctx.strokeStyle = colour.odd;
   ctx.setLineDash([4, 3]);
   if (from) ctx.stroke(new Path2D(`M${from}L${to}`));
   ctx.setLineDash([]);
-  const cross = new Path2D(`M${to}m-4-4l8 8m0-8l-8 8`);
-  ctx.lineCap = "round";
-  for (const [strokeStyle, lineWidth] of [[colour.page, 6], [colour.odd, 2]]) Object.assign(ctx, { strokeStyle, lineWidth }).stroke(cross);
+  symbol(`M${to}${CROSS}`, colour.odd);
 }
 
 /** @type {(className: string, title: string, text: string) => Node} */
@@ -118,8 +116,8 @@ export function orderDetails(row) {
   const order = orders.size > 1 ? "its key's order" : "the order";
   if (end !== null) {
     nodes.push(
-      element("div", "comparison single", stateBox("returned", `State at the end of ${order}`, end)),
-      element("p", "shortcuts", "The result fits neither this order nor any other.", pointButton("Last step", points.at(-1))));
+      element("div", "comparison single", stateBox("", `State at the end of ${order}`, end)),
+      element("p", "shortcuts", "The result is wrong: it fits neither this order nor any other.", pointButton("Last step", points.at(-1))));
   }
   if (step) {
     /** @param {number} offset */

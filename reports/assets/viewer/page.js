@@ -7,6 +7,7 @@ import { figure, startFigure } from "./figure.js";
 import { startInput } from "./input.js";
 import { startLink } from "./link.js";
 import { startOrder } from "./order.js";
+import { startSpan } from "./span.js";
 import { startWindow } from "./window.js";
 
 async function start() {
@@ -21,6 +22,7 @@ async function start() {
   startWindow();
   startCounterexample();
   startLink();
+  startSpan();
   startFigure();
   figure.dataset.ready = "true";
 }

@@ -1,26 +1,22 @@
 // Draws outages, leaders, and the marks of faults, findings and members' events.
 import { ROOM } from "./axes.js";
-import { run } from "./data.js";
+import { isFaulty, run, showsFailure } from "./data.js";
 import { memberColour } from "./paint.js";
 /** @import { Band, Sheet } from "./axes.js" */
 /** @import { Row } from "./data.js" */
 /** @import { Paint } from "./paint.js" */
 
 /**
- * Shades the periods in which a member was unavailable; for a faulty member also behind the curves.
+ * Shades the periods in which a member was unavailable.
  * @type {(sheet: Sheet, paint: Paint) => void}
  */
 export function drawOutages(sheet, paint) {
-  for (const { members, from, until, why } of run.away) {
+  for (const { members, from, until } of run.away) {
     if (!sheet.shows(from, until)) continue;
     const x = sheet.x(from), width = Math.max(sheet.x(until) - x, 1);
-    for (const { track, bottom } of members.map((member) => sheet.members[member])) {
+    for (const { track, bottom } of sheet.members.filter(({ index }) => members.includes(index))) {
       paint.fill(paint.colour.fill, x, track.top, width, bottom - track.top);
     }
-    const odd = members.find((member) => run.odd.includes(member));
-    if (odd === undefined) continue;
-    paint.fill(paint.colour.fill, x, ROOM.axis, width, sheet.floor - ROOM.axis);
-    if (width > 90) paint.text(`${run.members[odd]} ${why}`, x + 8, sheet.ceiling + ROOM.top);
   }
 }
 
@@ -35,7 +31,7 @@ export function drawLeaders(sheet, paint) {
     const fitting = labels.find((words) => paint.fits(words, sheet.x(until) - sheet.x(from) - 4));
     if (fitting) paint.text(fitting, sheet.x(from), y, fill);
   };
-  if (run.leaders.length) paint.text("Leader", 0, y);
+  if (run.leaders[0]?.from <= sheet.until) paint.text("Leader", 0, y);
   run.leaders.forEach(({ member, term, from, until }, i) => {
     if (sheet.shows(from, until)) paint.fill(colour.soft, sheet.x(from), y + 4, Math.max(sheet.x(until) - sheet.x(from) - 2, 1), 1.5);
     label(term ? [`${member}, term ${term}`, member] : [member], from, until, colour.soft);
@@ -51,8 +47,8 @@ export function drawTracks(sheet, paint) {
     paint.text(track.name, 0, track.top + 13);
     drawMarks(sheet, paint, track);
   }
-  sheet.members.forEach(({ track }, member) => {
-    paint.name(track.name, 0, track.top + 13, paint.colour[run.odd.includes(member) ? "odd" : memberColour(member)]);
+  sheet.members.forEach(({ track, index }) => {
+    paint.name(track.name, 0, track.top + 13, paint.colour[isFaulty(track.name, sheet.from, sheet.until) ? "odd" : memberColour(index)]);
     drawMarks(sheet, paint, track);
   });
 }
@@ -66,9 +62,8 @@ function drawMarks(sheet, paint, { rows, top }) {
   /** @type {{ x: number, end: number, rows: Row[] }[]} */
   const groups = [];
   for (const row of rows) {
-    if (!sheet.shows(row.at, row.at)) continue;
     const x = sheet.x(row.at), last = groups.at(-1), isError = row.severity === "error";
-    paint.fill(isError ? colour.odd : colour.ink, x, top + 3, isError ? 2 : 1, 12);
+    paint.fill(showsFailure(row) ? colour.odd : colour.ink, x, top + 3, isError ? 2 : 1, 12);
     if (last && x - last.end < 24) {
       last.end = x;
       last.rows.push(row);
@@ -84,8 +79,8 @@ function drawMarks(sheet, paint, { rows, top }) {
     const words = choices.find((words) => paint.fits(words, Math.max(after, before)));
     free = end;
     if (!words) return;
-    const { width } = paint.ctx.measureText(words), fill = rows.some((row) => row.severity === "error") ? colour.odd : colour.soft;
-    paint.text(words, width <= after ? end + 5 : x - width - 5, top + 13, fill);
+    const { width } = paint.ctx.measureText(words), fill = rows.some(showsFailure) ? colour.odd : colour.soft;
+    paint.text(words, width <= after ? end + 7 : x - width - 7, top + 13, fill);
     if (width <= after) free += width + 5;
   });
 }

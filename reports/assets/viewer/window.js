@@ -1,13 +1,19 @@
 // The full-window mode, and the list of keys.
-import { byId } from "./dom.js";
-import { state } from "./state.js";
-
-const isFullWindow = () => byId("viewer").classList.contains("full");
+import { byId, isFullWindow } from "./dom.js";
+import { observers, state } from "./state.js";
 
 function toggleFullWindow() {
   byId("full").ariaPressed = String(byId("viewer").classList.toggle("full"));
-  if (isFullWindow()) byId("rows").focus({ preventScroll: true });
+  if (isFullWindow()) byId("figure").focus({ preventScroll: true });
   else byId("viewer").scrollIntoView();
+}
+
+/**
+ * The full window is for the lanes, so its panel is closed at first.
+ * @param {boolean} [isOpen]
+ */
+function togglePanel(isOpen) {
+  byId("panel").ariaPressed = String(byId("viewer").classList.toggle("with-panel", isOpen));
 }
 
 function toggleKeys() {
@@ -20,11 +26,14 @@ function toggleKeys() {
 function windowAction(key) {
   if (key === "?" || (key === "Escape" && !byId("keys").hidden)) return toggleKeys;
   if (key === "f" || (key === "Escape" && isFullWindow() && !state.selected)) return toggleFullWindow;
+  if (key === "p" && isFullWindow()) return togglePanel;
   return null;
 }
 
 export function startWindow() {
   byId("full").onclick = toggleFullWindow;
+  byId("panel").onclick = () => togglePanel();
+  observers.push(({ selected, view }) => isFullWindow() && selected && !view && togglePanel(true));
   byId("help").onclick = toggleKeys;
   // Captures the key, so that Escape does one thing at a time.
   addEventListener("keydown", (event) => {

@@ -131,7 +131,7 @@ fn members(going: &Going<'_>) -> Markup {
     html! {
         @if !members.is_empty() {
             table.members {
-                thead { tr { th { "Member" } th { "Revision" } th {} th {} } }
+                thead { tr { th { "Member" } th { "Revision" } th { "State" } th { span.sr { "Log" } } } }
                 tbody {
                     @for ((_, name), member) in &members {
                         tr {

@@ -70,7 +70,7 @@ fn shorten(mut sentences: impl Iterator<Item = String>) -> Vec<String> {
     kept
 }
 
-/// Gives each job a line that expands. The failed jobs come first, and otherwise the newest.
+/// Gives each job a link, and a line that expands. The failed jobs come first, and otherwise the newest.
 pub(super) fn section(jobs: &[&Job]) -> Markup {
     let mut jobs = jobs.to_vec();
     jobs.sort_by_key(|job| std::cmp::Reverse((job.has_failed, &job.began)));
@@ -78,14 +78,14 @@ pub(super) fn section(jobs: &[&Job]) -> Markup {
         section #jobs data-live hidden[jobs.is_empty()] aria-labelledby="jobs-head" {
             h2 #jobs-head { "Suites and comparisons" }
             @for job in jobs.iter().take(JOBS_MAX) {
-                details {
-                    summary {
-                        @match job.address() {
-                            Some(address) => a.odd[job.has_failed] href=(address) { (job.headline) },
-                            None => span.odd[job.has_failed] { (job.headline) },
-                        }
-                        @if let Some(reason) = job.reasons.first() { " " span.small { (reason) } }
+                p {
+                    @match job.address() {
+                        Some(address) => a.odd[job.has_failed] href=(address) { (job.headline) },
+                        None => span.odd[job.has_failed] { (job.headline) },
                     }
+                }
+                details {
+                    summary.small { (job.reasons.first().map_or("Details", String::as_str)) }
                     p.small { "Started at " (job.began) "." }
                     @for sentence in &job.reasons { p { (sentence) } }
                     @for sentence in &job.omissions { p.small { (sentence) } }

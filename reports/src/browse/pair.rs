@@ -42,7 +42,7 @@ pub fn pair(sides: [Side<'_>; 2]) -> String {
         p.small { a href="/" { "All runs" } }
         h1 { (title) }
         table.pair {
-            thead { tr { th {} @for run in runs { th { (run.sign()) " " (run.sentence) } } } }
+            thead { tr { th { span.sr { "Result" } } @for run in runs { th { (run.sign()) " " (run.sentence) } } } }
             tbody {
                 @for (name, values) in &facts { (row(name, values)) }
                 tr.group { th colspan="3" { "Guarantees" } }

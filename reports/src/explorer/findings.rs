@@ -8,7 +8,7 @@ use super::row::{Expected, Kind, Row, RowId, Severity, Tag};
 use super::watches::message_at;
 use crate::imported::marked_operation;
 use crate::recorded::{CITED_MAX, Recorded};
-use crate::story::{Blame, DatabaseEvidence, first_violation, wrong_response};
+use crate::story::{Blame, DatabaseEvidence, faulty, first_violation, wrong_response};
 use crate::{Story, capital, clip};
 
 /// The maximum number of lines, keys and revisions kept of one finding.
@@ -19,11 +19,12 @@ pub(super) fn rows<'a>(recorded: &Recorded<'a>, story: &'a Story) -> (Vec<Row<'a
     let mut rows = Vec::new();
     let mut opening = None;
     let first = first_violation(recorded.report.judgement);
+    let replay = faulty::replay_result(recorded, story);
     let next_id = |rows: &[Row<'_>]| RowId(Kind::Finding, rows.len() as u64);
     for check in &recorded.report.judgement.checks {
         if matches!(check.verdict, Verdict::Violated | Verdict::Inconclusive) {
             for finding in &check.findings {
-                let mut row = store_row(next_id(&rows), recorded, check, finding);
+                let mut row = store_row(next_id(&rows), recorded, check, finding, &replay);
                 if first.is_some_and(|first| std::ptr::eq(first, finding)) {
                     opening = Some(row.id.1);
                     cite_proof(&mut row, recorded, story);
@@ -57,21 +58,36 @@ fn cite_proof(row: &mut Row<'_>, recorded: &Recorded<'_>, story: &Story) {
     }
 }
 
-/// See [`Extra::impossible`](super::row::Extra::impossible).
-fn impossible(
+/// The cited responses that a proof of this finding marks as wrong.
+fn wrong_responses(
     recorded: &Recorded<'_>,
     guarantee: Guarantee,
     finding: &Finding,
     blame: &Blame,
     cited: &[&Op<'_>],
-) -> Option<RowId> {
-    if let Some(index) = wrong_response(guarantee, finding, blame, cited) {
-        return Some(cited[index].id.into());
+) -> Vec<RowId> {
+    // These checks compare the members' responses to one probe, and several members can be faulty.
+    if matches!(guarantee, Guarantee::Converges | Guarantee::AuthConsistent)
+        && cited.iter().all(|op| op.client.is_none())
+    {
+        let last_of = |member: &String| cited.iter().rfind(|op| op.member == member);
+        return blame
+            .members
+            .iter()
+            .filter_map(last_of)
+            .map(|op| op.id.into())
+            .collect();
     }
-    if guarantee != Guarantee::Linearizable {
-        return None;
+    match wrong_response(guarantee, finding, blame, cited) {
+        Some(index) => vec![cited[index].id.into()],
+        None if guarantee == Guarantee::Linearizable => {
+            marked_operation(finding, recorded.operations())
+                .map(|index| RowId::request(index as u64))
+                .into_iter()
+                .collect()
+        }
+        None => Vec::new(),
     }
-    marked_operation(finding, recorded.operations()).map(|index| RowId::request(index as u64))
 }
 
 fn store_row<'a>(
@@ -79,16 +95,12 @@ fn store_row<'a>(
     recorded: &Recorded<'a>,
     check: &CheckReport,
     finding: &Finding,
+    replay: &DatabaseEvidence,
 ) -> Row<'a> {
     let (cited, _) = recorded.cited(finding);
     let last_response = cited.iter().filter_map(|op| op.ret).max();
     let at = finding.at.or(finding.since).or(last_response);
-    let blame = Blame::of(
-        recorded,
-        check.guarantee,
-        finding,
-        &DatabaseEvidence::default(),
-    );
+    let blame = Blame::of(recorded, check.guarantee, finding, replay);
     let members = if blame.members.is_empty() {
         &finding.members
     } else {
@@ -123,8 +135,10 @@ fn store_row<'a>(
         extra.expected = expected.collect();
         let mut blamed = extra.expected.iter().map(|expected| expected.of);
         let message = blamed.find(|id| id.0 == Kind::Watch);
-        extra.impossible =
-            message.or_else(|| impossible(recorded, check.guarantee, finding, &blame, &cited));
+        extra.wrong = match message {
+            Some(message) => vec![message],
+            None => wrong_responses(recorded, check.guarantee, finding, &blame, &cited),
+        };
     }
     let extra = row.extra();
     extra.untimed = at.is_none();

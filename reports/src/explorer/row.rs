@@ -100,8 +100,8 @@ pub(super) struct Extra {
     pub(super) untimed: bool,
     pub(super) cites: Vec<RowId>,
     pub(super) expected: Vec<Expected>,
-    /// The cited response that is wrong, if that is known.
-    pub(super) impossible: Option<RowId>,
+    /// The cited responses that are known to be wrong.
+    pub(super) wrong: Vec<RowId>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) placement: Option<Placement>,
 }

@@ -3,6 +3,7 @@
 
 mod curves;
 mod leaders;
+mod overview;
 
 use std::io::Write as _;
 
@@ -16,9 +17,12 @@ use serde::Serialize;
 use crate::explorer::{Explorer, Omitted, Table};
 use crate::faults::FaultState;
 use crate::recorded::Recorded;
+use crate::story::faulty;
 use crate::{MemberFiles, Story};
 use curves::Curve;
 use leaders::Leadership;
+pub(crate) use overview::EventKind;
+use overview::Overview;
 
 /// The size that the embedded data may have. With the rest of the page, that is 5 MB.
 const PACKED_BYTES_MAX: usize = 4_600_000;
@@ -30,10 +34,7 @@ const OUTAGES_MAX: usize = 5_000;
 #[derive(Debug, Serialize)]
 struct Figure<'a> {
     members: &'a [&'a str],
-    odd: Vec<usize>,
-    /// The members that sent the wrong responses of the proof.
-    wrong: Vec<usize>,
-    since: Option<u64>,
+    faulty: Vec<Faulty>,
     /// The time of the violation.
     moment: Option<u64>,
     /// The number of the finding on which the timeline opens.
@@ -49,7 +50,16 @@ struct Figure<'a> {
     curves: Vec<Curve>,
     leaders: Vec<Leadership<'a>>,
     away: Vec<Outage>,
+    overview: Overview<'a>,
     table: Table<'a>,
+}
+
+/// A period in which a member is known to have been faulty.
+#[derive(Debug, Serialize)]
+struct Faulty {
+    member: String,
+    from: u64,
+    until: u64,
 }
 
 /// A period in which a member was down, paused or partitioned.
@@ -65,22 +75,22 @@ pub(crate) struct Packed {
     /// The compressed data, in base64.
     pub(crate) data: String,
     pub(crate) omitted: Omitted,
+    /// The sentences about the overview's numbered events.
+    pub(crate) captions: Vec<(EventKind, String)>,
 }
 
 pub(crate) fn pack(recorded: &Recorded<'_>, story: &Story, files: &MemberFiles) -> Packed {
-    let place = |name: &String| recorded.members.iter().position(|member| member == name);
     let explorer = Explorer::new(recorded, story, files);
     let mut figure = Figure {
         members: &recorded.members,
-        odd: story.odd.iter().filter_map(place).collect(),
-        wrong: story
-            .proof
-            .iter()
-            .flat_map(|proof| &proof.requests)
-            .filter(|request| request.odd)
-            .filter_map(|request| place(&request.member))
+        faulty: faulty::periods(recorded, story)
+            .into_iter()
+            .map(|period| Faulty {
+                member: period.member,
+                from: us(period.from),
+                until: us(period.until),
+            })
             .collect(),
-        since: story.since.map(us),
         moment: explorer.moment.map(us),
         opening: explorer.opening,
         prefix: recorded.client_prefix(),
@@ -91,6 +101,7 @@ pub(crate) fn pack(recorded: &Recorded<'_>, story: &Story, files: &MemberFiles) 
         curves: curves::of(recorded, &explorer.interest),
         leaders: leaders::of(recorded, &files.logs),
         away: away(recorded),
+        overview: Overview::of(recorded, story),
         table: Table::default(),
     };
     let mut divisor = 1;
@@ -99,7 +110,11 @@ pub(crate) fn pack(recorded: &Recorded<'_>, story: &Story, files: &MemberFiles) 
         figure.table = table;
         let data = compress(&figure);
         if data.len() <= PACKED_BYTES_MAX || divisor == DIVISOR_MAX {
-            return Packed { data, omitted };
+            return Packed {
+                data,
+                omitted,
+                captions: figure.overview.captions(),
+            };
         }
         divisor *= 2;
     }

@@ -66,7 +66,7 @@ impl Inspection {
                     @if view.values { "Values are shown where they first differ. Secrets are redacted." }
                     @else { "Values are hidden; equal letters mean equal values. --values shows them, except Secrets." }
                 }
-                div.scroll { table.keys {
+                div.scroll tabindex="0" { table.keys {
                     thead { tr { th { "Key" } @for member in &self.members { th { (printable(&member.name)) } } } }
                     tbody {
                         @for key in &self.keys[..shown] {
@@ -92,7 +92,7 @@ fn table(table: &Table) -> Markup {
     let is_problem =
         |cell: &str| cell == "NO" || cell.starts_with("NOSPACE") || cell.starts_with("CORRUPT");
     html! {
-        div.scroll { table {
+        div.scroll tabindex="0" { table {
             thead { tr { @for head in &table.heads { th { (head) } } } }
             tbody {
                 @for row in &table.rows {

@@ -36,6 +36,7 @@ fn known_bugs(recorded: &Recorded<'_>, story: &Story) -> Markup {
                 }
             }
         }
+        @if let Some(defect) = checker::judge::first_defect(recorded.report.judgement) { p.small { (clip(defect)) } }
         @if has_diverged_member(recorded, story) {
             p {
                 "An upgrade does not repair data: a member that has already diverged must be removed, and added "
@@ -116,7 +117,7 @@ fn finding(recorded: &Recorded<'_>, finding: &Finding) -> Markup {
                 ul.small { @for line in finding.explanation.iter().take(LINES_MAX) { li { (clip(line)) } } }
             }
             @if !rows.is_empty() {
-                div.scroll tabindex="0" role="region" aria-label="Requests of the finding" {
+                div.scroll tabindex="0" role="group" aria-label="Requests of the finding" {
                     table.small { tbody { @for row in &rows { (request(recorded, row)) } } }
                 }
             }

@@ -36,7 +36,7 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story, test: &TestResult)
                 (list("Faults that its requests met", &test.fault_lines(FAULTS_MAX)))
                 @if !test.is_store_at_fault() { (first::steps(story)) }
                 @if !test.again.is_empty() {
-                    h3 { "Run it again" }
+                    h2.minor { "Run it again" }
                     (document::command(&test.again))
                     p.small { "The seed fixes the faults. Timing differs between runs." }
                 }
@@ -53,7 +53,7 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story, test: &TestResult)
 fn list(heading: &str, lines: &[String]) -> Markup {
     html! {
         @if !lines.is_empty() {
-            h3 { (heading) }
+            h2.minor { (heading) }
             ul { @for line in lines.iter().take(OTHER_RUNS_MAX) { li { (clip(line)) } } }
         }
     }
@@ -65,7 +65,7 @@ fn other_runs(runs: &[TestRun]) -> Markup {
     runs.sort_by_key(|run| run.describe_violation().is_none());
     html! {
         @if !runs.is_empty() {
-            h3 { "Other runs of this test" }
+            h2.minor { "Other runs of this test" }
             ul {
                 @for run in runs.iter().take(OTHER_RUNS_MAX) {
                     @let name = run.dir.rsplit('/').next().unwrap_or_default();

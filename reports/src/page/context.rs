@@ -103,7 +103,7 @@ fn row(story: &Story, context: &Context, event: &ContextEvent) -> Markup {
             span.quiet { (clock::relative(event.at, context.at)) }
             span { (describe(story, &event.members.join(", "))) }
             div {
-                @if let Some(level) = event.level { span.level.odd[level >= LogLevel::Error] { (level.label()) } " " }
+                @if let Some(level) = event.level { span.level.distinctive[level >= LogLevel::Error] { (level.label()) } " " }
                 span.distinctive[event.relevance <= Relevance::Distinctive] { (clip(&event.text)) } " "
                 @if event.level.is_some() {
                     @if let Some(caller) = &event.caller { code { (clip(caller)) } " " }

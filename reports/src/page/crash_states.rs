@@ -174,7 +174,7 @@ fn details(recorded: &Recorded<'_>, window: &CrashWindow, is_open: bool) -> Mark
         details open[is_open] {
             summary { span.odd { (clip(&window.member)) } ": " @if !window.is_exact { "at least " } (clip(&crash_states::span(window))) " " }
             p { (clip(&window.problem.text)) @if let Some(loss) = window.describe_loss() { " " (clip(&loss)) } }
-            div.scroll tabindex="0" role="region" aria-label="File operations" {
+            div.scroll tabindex="0" role="group" aria-label="File operations" {
                 table.small {
                     thead { tr { @for name in ["#", "time", "crash after it", "operation", "called from"] { th scope="col" { (name) } } } }
                     tbody { @for operation in operations { (row(operation, operation.number == example.number)) } }

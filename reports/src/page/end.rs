@@ -28,9 +28,9 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
             @if rows.is_empty() {
                 p.small { "The run ended before the final reads." }
             } @else {
-                div.scroll tabindex="0" role="region" aria-labelledby="end-head" {
+                div.scroll tabindex="0" role="group" aria-labelledby="end-head" {
                     table {
-                        thead { tr { th {} @for row in &rows { th { (member(story, row.name)) } } } }
+                        thead { tr { th { span.sr { "Key or figure" } } @for row in &rows { th { (member(story, row.name)) } } } }
                         tbody {
                             @for key in &held.values { (key_row(key, &rows, &held.names)) }
                             (others(&held, rows.len()))

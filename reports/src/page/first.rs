@@ -1,6 +1,6 @@
 //! The first screen of the report: the headline, the picture that proves it, and the command that reproduces it.
 
-use checker::history::words::{count, printable, verb};
+use checker::history::words::{count, printable};
 use checker::verdict::Verdict;
 use maud::{Markup, html};
 use scenarios::plan::{Act, Action, Plan, StoreKind};
@@ -8,8 +8,8 @@ use scenarios::plan::{Act, Action, Plan, StoreKind};
 use super::{context, crash_states, describe, proof};
 use crate::recorded::Recorded;
 use crate::story::{RaftStates, Story};
+use crate::terminal::{Limits, write_story};
 use crate::text::fit_list;
-use crate::witness::write_story;
 use crate::{Text, clip, clock, document};
 
 /// A headline with more characters than this uses a smaller font.
@@ -25,7 +25,7 @@ pub(super) fn header(subject: &str, story: &Story) -> Markup {
     html! {
         div.top.small {
             p { (subject) }
-            nav aria-label="Sections" { a href="#figure-head" { "Timeline" } a href="#checks-head" { "Checks" } }
+            nav aria-label="Sections" { a href="#viewer" { "Timeline" } a href="#checks-head" { "Checks" } }
         }
         h1.long[story.sentence.chars().count() > LONG] {
             (headline(story))
@@ -62,7 +62,7 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
                 p.lede { (workload(story)) " " (describe(story, &story.about)) }
             } @else if !story.about.is_empty() { p.lede { (describe(story, &story.about)) } }
             div.evidence { (evidence(recorded, story)) }
-            (again(recorded, story))
+            div.rerun { (again(recorded, story)) }
             (steps(story))
             @if story.verdict == Verdict::Holds && !story.not_covered.is_empty() {
                 p.small { a href="#not-covered" { "Not covered" } ": " (clip(&fit_list(&story.not_covered, LINE))) "." }
@@ -74,11 +74,11 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
     }
 }
 
-/// Where the crashes landed, and which step failed.
+/// Says which step failed. The plots of a long run can precede the overview, so its crashes are listed here too.
 pub(super) fn steps(story: &Story) -> Markup {
     let crashes = story.crash_lines();
     html! {
-        @if !crashes.is_empty() { p.small { (clip(&crashes.join(". "))) "." } }
+        @if story.segments.is_some() && !crashes.is_empty() { p.small { (clip(&crashes.join(". "))) "." } }
         @if let Some(line) = story.failed_step_line() { p.small { "The plan's " (clip(&line)) "." } }
     }
 }
@@ -92,7 +92,7 @@ fn evidence(recorded: &Recorded<'_>, story: &Story) -> Markup {
         (proof::pictures(recorded, story))
         @if story.proof.is_none() { (context::preceding_events(story)) }
         @if let Some(raft) = story.telling_raft_states() {
-            div.scroll.raft {
+            div.scroll.raft tabindex="0" role="group" aria-label="Raft state" {
                 p { (describe(story, &raft.quorum)) }
                 table {
                     tr { @for heading in RaftStates::HEADINGS { th { (heading) } } }
@@ -118,9 +118,7 @@ fn headline(story: &Story) -> Markup {
 
 fn workload(story: &Story) -> String {
     format!(
-        "{} {} and {} in {}.",
-        clock::grouped(story.requests),
-        verb(story.requests as usize, "request", "requests"),
+        "{} in {}.",
         count(story.faults as usize, "fault"),
         clock::run_length(story.took)
     )
@@ -203,7 +201,7 @@ fn alters_code(plan: &Plan) -> bool {
 /// The command and the terminal's summary, as Markdown. Indentation keeps a store's text from becoming markup.
 fn issue_body(recorded: &Recorded<'_>, story: &Story) -> String {
     let mut summary = Text::of(story, 100);
-    write_story(&mut summary, story);
+    write_story(&mut summary, story, &Limits::DETAILED);
     format!(
         "### How to reproduce it\n\n{}.\n\n    {}\n\n### What happened\n\n    {}",
         describe_run(recorded, story),

@@ -71,7 +71,7 @@ fn exit_logs(recorded: &Recorded<'_>, story: &Story) -> Markup {
 fn log<'a>(lines: impl DoubleEndedIterator<Item = &'a str>) -> Markup {
     let mut lines: Vec<_> = lines.rev().take(LOG_LINES).map(clip_lines).collect();
     lines.reverse();
-    html! { pre { (lines.join("\n")) } }
+    html! { pre tabindex="0" { (lines.join("\n")) } }
 }
 
 fn pairs(pairs: impl IntoIterator<Item = (String, String)>) -> Markup {
@@ -92,7 +92,7 @@ fn done(recorded: &Recorded<'_>) -> Markup {
                 @else { "None of the plan's " (planned) " steps was recorded." }
             }
         } @else {
-            div.scroll tabindex="0" role="region" aria-label="Faults and other steps" {
+            div.scroll tabindex="0" role="group" aria-label="Faults and other steps" {
                 table.small { tbody { @for fault in faults.iter().take(ROWS_MAX) { (row(fault)) } } }
             }
             @if faults.len() > ROWS_MAX { p.small { (ROWS_MAX) " shown of " (faults.len()) ": see " code { "faults.jsonl" } "." } }
@@ -173,10 +173,10 @@ fn settings(recorded: &Recorded<'_>, story: &Story) -> Markup {
 fn request_stats(recorded: &Recorded<'_>) -> Markup {
     let rows = kinds(recorded.run.traffic());
     html! {
-        div.scroll tabindex="0" role="region" aria-label="Request outcomes and latency" {
+        div.scroll tabindex="0" role="group" aria-label="Request outcomes and latency" {
             table.small.numbers {
                 thead { tr {
-                    th {}
+                    th { "Request" }
                     @for class in Class::ALL { th title=(class.meaning()) { (class.name()) } }
                     th { "median" } th { "99 %" } th { "slowest" }
                 } }

@@ -26,7 +26,7 @@ pub(super) fn table(recorded: &Recorded<'_>, measurements: &Measurements) -> Mar
         } @else {
             @if let Some(number) = recorded.segment { p.small { "Steps are those of segment " (number) ". The other values include all earlier segments." } }
             @if measurements.starved { p.small { "The machine was overloaded, so times say little about the store." } }
-            div.scroll tabindex="0" role="region" aria-label="Measurements" {
+            div.scroll tabindex="0" role="group" aria-label="Measurements" {
                 table.small.numbers {
                     thead { tr {
                         td {}

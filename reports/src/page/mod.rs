@@ -1,7 +1,7 @@
 //! Renders `report.html`.
 //!
-//! The first screen has the headline, the picture that proves it, and the command. The timeline follows, and then the
-//! circumstances, the checks, the members' final state and the collapsed details.
+//! The first screen has the headline, its proof, the command and a picture of the whole run. The timeline follows, and
+//! then the circumstances, the checks, the members' final state and the collapsed details.
 
 mod chart;
 mod checks;
@@ -93,13 +93,17 @@ pub(crate) fn describe(story: &Story, text: &str) -> Markup {
 }
 
 fn member(story: &Story, name: &str) -> Markup {
-    html! { span.odd[story.odd.iter().any(|odd| odd == name)] { (printable(name)) } }
+    let mut requests = story.proofs().flat_map(|(_, proof)| &proof.requests);
+    let is_faulty = story.odd.iter().any(|odd| odd == name)
+        || requests.any(|request| request.odd && request.member == name);
+    html! { span.odd[is_faulty] { (printable(name)) } }
 }
 
 const STYLE: &str = concat!(
     include_str!("../../assets/theme.css"),
     include_str!("../../assets/layout.css"),
     include_str!("../../assets/parts.css"),
+    include_str!("../../assets/overview.css"),
     include_str!("../../assets/viewer.css"),
     include_str!("../../assets/command.css"),
     include_str!("../../assets/clients.css"),

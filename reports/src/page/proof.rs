@@ -12,13 +12,31 @@ use crate::recorded::Recorded;
 use crate::story::NOT_LINEARIZABLE;
 use crate::{Proof, Request, Story};
 
-/// Draws each proof of a run's summary.
+/// Draws the proofs of a run's summary. A second one is collapsed, which leaves room for the overview.
 pub(super) fn pictures(recorded: &Recorded<'_>, story: &Story) -> Markup {
     html! {
-        @for (guarantee, proof) in story.proofs() {
+        @for (index, (guarantee, proof)) in story.proofs().enumerate() {
             @let resolution = time_resolution(proof);
-            (picture(proof, story, guarantee, &|request| label(recorded, request, resolution)))
+            @let picture = picture(proof, story, guarantee, &|request| label(recorded, request, resolution));
+            @if index == 0 {
+                div.proof {
+                    p { (verdict(guarantee)) (describe(story, &proof.lead)) " " b { (describe(story, &proof.question)) } }
+                    (picture)
+                }
+            } @else {
+                details.proof {
+                    summary { span { (verdict(guarantee)) (printable(&proof.lead)) } }
+                    (picture)
+                }
+            }
         }
+    }
+}
+
+fn verdict(guarantee: &str) -> Markup {
+    html! {
+        @if guarantee == Guarantee::Linearizable.name() { b { (NOT_LINEARIZABLE) } " " }
+        @else if !guarantee.is_empty() { b { (guarantee) ":" } " " }
     }
 }
 
@@ -46,31 +64,24 @@ fn picture(
         .map(|pair| find_order(&pair[0], &pair[1]))
         .collect();
     html! {
-        div.proof {
-            p {
-                @if is_counterexample { b { (NOT_LINEARIZABLE) } " " }
-                @else if !guarantee.is_empty() { b { (guarantee) ":" } " " }
-                (describe(story, &proof.lead)) " " b { (describe(story, &proof.question)) }
-            }
-            div.lanes {
-                div.names aria-hidden="true" { @for name in &lanes { div { (member(story, name)) } } }
-                @for (index, column) in columns.iter().enumerate() {
-                    div.requests {
-                        @for name in &lanes {
-                            div {
-                                @for request in column.iter().filter(|request| request.member == *name) {
-                                    (message(request, &label(request)))
-                                }
+        div.lanes {
+            div.names aria-hidden="true" { @for name in &lanes { div { (member(story, name)) } } }
+            @for (index, column) in columns.iter().enumerate() {
+                div.requests {
+                    @for name in &lanes {
+                        div {
+                            @for request in column.iter().filter(|request| request.member == *name) {
+                                (message(request, &label(request)))
                             }
                         }
                     }
-                    @if let Some(Some((earlier, later))) = orders.get(index) { (arrow(&lanes, earlier, later)) }
                 }
+                @if let Some(Some((earlier, later))) = orders.get(index) { (arrow(&lanes, earlier, later)) }
             }
-            p.small {
-                @if is_counterexample { "Linearizable: " (Guarantee::Linearizable.promise()) ". " }
-                @if orders.iter().any(Option::is_some) { "Arrow: ended before the next began." }
-            }
+        }
+        p.small {
+            @if is_counterexample { "Linearizable: " (Guarantee::Linearizable.promise()) ". " }
+            @if orders.iter().any(Option::is_some) { "Arrow: ended before the next began." }
         }
     }
 }

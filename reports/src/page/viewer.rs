@@ -4,14 +4,12 @@ use checker::history::words::{and, verb};
 use checker::verdict::Verdict;
 use maud::{Markup, html};
 
-use super::describe;
-use crate::figure::Packed;
+use crate::figure::{EventKind, Packed};
 use crate::recorded::Recorded;
-use crate::story::is_about_outage;
-use crate::{Story, clock, members};
+use crate::{Story, clip, clock};
 
 /// The script's modules, each after those that it imports.
-const MODULES: [&str; 22] = [
+const MODULES: [&str; 24] = [
     include_str!("../../assets/copy.js"),
     include_str!("../../assets/viewer/data.js"),
     include_str!("../../assets/viewer/words.js"),
@@ -28,6 +26,8 @@ const MODULES: [&str; 22] = [
     include_str!("../../assets/viewer/counterexample.js"),
     include_str!("../../assets/viewer/figure.js"),
     include_str!("../../assets/viewer/input.js"),
+    include_str!("../../assets/viewer/overview.js"),
+    include_str!("../../assets/viewer/span.js"),
     include_str!("../../assets/viewer/list.js"),
     include_str!("../../assets/viewer/history.js"),
     include_str!("../../assets/viewer/details.js"),
@@ -46,8 +46,9 @@ const FILTERS: [(&str, &str); 5] = [
 ];
 
 /// The keys and gestures that `?` lists.
-const KEYS: [(&str, &str); 11] = [
+const KEYS: [(&str, &str); 12] = [
     ("f", "Fill the window, or return to the page"),
+    ("p", "Show or hide the panel in the full window"),
     ("↑ ↓", "Previous or next row of the list"),
     ("Page Up, Page Down, Home, End", "Move through the list"),
     ("← →", "Previous or next row of the timeline"),
@@ -72,11 +73,12 @@ pub(super) fn script() -> String {
 
 pub(super) fn section(recorded: &Recorded<'_>, story: &Story, packed: &Packed) -> Markup {
     html! {
-        section #viewer .figure aria-labelledby="figure-head" {
-            h2 #figure-head { (describe(story, &heading(recorded, story))) }
+        section #viewer aria-labelledby="figure-head" {
+            (overview(packed))
+            h2.sr #figure-head { "Timeline" }
             @if let Some(number) = recorded.segment {
                 p.small {
-                    "The timeline, the logs and the tables of faults and requests show segment " (number)
+                    "This picture, the timeline, the logs and the tables of faults and requests show segment " (number)
                     ", from " (clock::moment(recorded.start)) " to " (clock::moment(recorded.end)) "."
                 }
             }
@@ -89,6 +91,7 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story, packed: &Packed) -
                     button type="button" data-view="near" { "The moment" }
                     button type="button" data-zoom="0.5" aria-label="Zoom in" { "+" }
                     button type="button" data-zoom="2" aria-label="Zoom out" { "−" }
+                    button #panel type="button" aria-pressed="false" { "Panel" }
                     button #full type="button" aria-pressed="false" { "Full window" }
                     button #help type="button" aria-label="Keys" aria-expanded="false" aria-controls="keys" { "?" }
                 }
@@ -99,11 +102,25 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story, packed: &Packed) -
                 div #figure tabindex="0" role="application" aria-labelledby="figure-head" aria-describedby="figure-text" {}
             }
             p.sr #counterexample aria-live="polite" {}
-            input #place type="range" min="0" max="1000" aria-label="Visible part of the run" disabled;
             (explorer())
             (omissions(recorded, packed))
             p.small #figure-text { (legend(recorded, story)) }
-            noscript { p.small { "The timeline and its list need JavaScript. Everything else on this page does not." } }
+            noscript { p.small { "The picture of the run, the timeline and its list need JavaScript. Everything else on this page does not." } }
+        }
+    }
+}
+
+/// The captions of the picture of the whole run, and the place for it.
+fn overview(packed: &Packed) -> Markup {
+    html! {
+        div #overview {
+            @if !packed.captions.is_empty() {
+                ol {
+                    @for (kind, caption) in &packed.captions { li.odd[*kind != EventKind::Crash] { (clip(caption)) "." } }
+                }
+            }
+            div #strip tabindex="0" role="slider" aria-label="Part of the run that the timeline shows" aria-valuenow="0" hidden {}
+            p.small #symbols {}
         }
     }
 }
@@ -152,28 +169,6 @@ fn omissions(recorded: &Recorded<'_>, packed: &Packed) -> Markup {
     }
 }
 
-/// The timeline's heading. It names a member only if that member is still diverged at the end of the run.
-fn heading(recorded: &Recorded<'_>, story: &Story) -> String {
-    let differs = |name: &String| {
-        let rows = members::rows(recorded);
-        rows.iter().any(|row| row.name == name && row.is_odd())
-    };
-    match (
-        story.odd.as_slice(),
-        story.since.filter(|at| *at >= recorded.start),
-    ) {
-        ([odd], Some(at)) if differs(odd) && !is_about_outage(recorded.report.judgement) => {
-            // The member may have diverged long before any response showed it.
-            format!("{odd} was first seen to diverge at {}", clock::moment(at))
-        }
-        (_, Some(_)) if story.proof.is_some() => "What happened around these requests".into(),
-        (_, Some(at)) => format!("What happened at {}", recorded.describe_time(at, u64::MAX)),
-        _ => recorded
-            .segment
-            .map_or("The run".into(), |number| format!("Segment {number}")),
-    }
-}
-
 fn legend(recorded: &Recorded<'_>, story: &Story) -> Markup {
     html! {
         @if !recorded.has_times { "The axis counts calls and returns, so it shows their order and not their times. " }
@@ -183,10 +178,10 @@ fn legend(recorded: &Recorded<'_>, story: &Story) -> Markup {
             @if recorded.import.is_some_and(|history| history.command.is_some()) { "Operations that cannot affect the verdict are omitted. " }
             "Bars have a result, thin lines failed or have an unknown outcome"
         }
-        @if story.verdict != Verdict::Holds { ", and highlighted ones prove the chosen finding. The top lanes repeat those requests, with an arrow wherever one ended before another began" } ". "
+        @if story.verdict != Verdict::Holds { ", and solid ones prove the chosen finding. Orange means wrong. The top lanes repeat those requests, with an arrow wherever one ended before another began" } ". "
         @if recorded.operations().iter().any(|operation| operation.placement.is_some()) {
             "Dots are linearization points: when each operation takes effect in one legal order, joined for each key. "
-            @if story.verdict == Verdict::Violated { "They end at the cross, on the operation that fits nowhere. A key has none if no order was found for it. " }
+            @if story.verdict == Verdict::Violated { "They end at the cross, on the operation whose result is wrong. A key has none if no order was found for it. " }
             "Select an operation to see the state before and after it. "
         }
         @if recorded.run.traffic().is_empty() && recorded.operations().is_empty() { "The history has no requests. " }

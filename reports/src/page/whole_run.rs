@@ -112,7 +112,7 @@ fn verdicts(segments: &[SegmentSummary], kept: &[u32], shown: Option<u32>) -> Ma
     );
     let omitted = rows.len().saturating_sub(ROWS_MAX);
     html! {
-        div.scroll tabindex="0" role="region" aria-label="Segments" {
+        div.scroll tabindex="0" role="group" aria-label="Segments" {
             table.small.segments {
                 thead { tr { @for head in ["Segments", "Until", "Verdict", "Requests", "Faults", "Records"] { th { (head) } } } }
                 tbody {

@@ -30,7 +30,7 @@ pub(super) fn of(
     logs: &[LogEntry],
 ) -> String {
     let bug = known_bug(recorded.report.judgement);
-    let cause = bug.map(|bug| format!("The bug: {}.", bug.title));
+    let cause = cause(recorded.report.judgement);
     let mut sentences = Vec::new();
     if let Some(window) = violation.crash_window {
         sentences.push(crate::crash_states::about(window));
@@ -46,6 +46,11 @@ pub(super) fn of(
     sentences.extend(bug.map(|bug| format!("{}.", capital(&bug.costs))));
     sentences.truncate(SENTENCES_MAX);
     sentences.join(" ")
+}
+
+/// Describes the known bug that explains the run, in one sentence.
+pub(super) fn cause(judgement: &Judgement) -> Option<String> {
+    known_bug(judgement).map(|bug| format!("The bug: {}.", bug.title))
 }
 
 /// Names the member if the headline does not, and says if no fault preceded the violation.

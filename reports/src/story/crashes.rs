@@ -22,7 +22,7 @@ use crate::recorded::Recorded;
 pub(super) const JUST_AFTER_NS: u64 = 500_000_000;
 
 /// The most sentences about a run's crashes.
-const SENTENCES_MAX: usize = 6;
+pub(crate) const SENTENCES_MAX: usize = 6;
 
 /// A crash that the plan caused. Times are in nanoseconds since the start of the run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,7 +100,7 @@ impl Operation {
 }
 
 /// Finds the landings of a run's crashes.
-pub(super) struct Locator<'r, 'a> {
+pub(crate) struct Locator<'r, 'a> {
     recorded: &'r Recorded<'a>,
     /// The requests for operations, without those that were rejected or never sent.
     requests: Vec<(Operation, &'a Op<'a>)>,
@@ -108,7 +108,7 @@ pub(super) struct Locator<'r, 'a> {
 }
 
 impl<'r, 'a> Locator<'r, 'a> {
-    pub(super) fn new(recorded: &'r Recorded<'a>) -> Self {
+    pub(crate) fn new(recorded: &'r Recorded<'a>) -> Self {
         let requests = recorded
             .run
             .ops
@@ -259,7 +259,7 @@ impl<'r, 'a> Locator<'r, 'a> {
     }
 
     /// The time span of a `member_add` step's addition. `None` if the cluster took no request for it.
-    fn addition(&self, step: &FaultSpan<'_>) -> Option<Landing> {
+    pub(crate) fn addition(&self, step: &FaultSpan<'_>) -> Option<Landing> {
         let member = step.targets.first()?;
         let ended = step.ended.unwrap_or(self.recorded.end);
         let from = self
@@ -323,6 +323,26 @@ impl Story {
     /// A sentence for each group of crashes that landed alike, without a full stop.
     #[doc(hidden)]
     pub fn crash_lines(&self) -> Vec<String> {
+        self.crash_lines_up_to(SENTENCES_MAX)
+    }
+
+    /// Like [`Self::crash_lines`]. A last line counts the crashes of any further groups.
+    pub(crate) fn crash_lines_up_to(&self, sentences_max: usize) -> Vec<String> {
+        let mut groups = self.crash_groups();
+        let shown = groups.by_ref().take(sentences_max);
+        let mut lines: Vec<_> = shown.map(|(sentence, _)| sentence).collect();
+        let omitted: usize = groups.map(|(_, group)| group.len()).sum();
+        if omitted > 0 {
+            lines.push(format!("story.json has {omitted} more"));
+        }
+        if let (Some(number @ 2..), Some(first)) = (self.segments, lines.first_mut()) {
+            *first = format!("In segment {number}, {first}");
+        }
+        lines
+    }
+
+    /// The crashes that landed alike, with a sentence for each group. Those outside any operation come last.
+    pub(crate) fn crash_groups(&self) -> impl Iterator<Item = (String, Vec<&Crash>)> {
         let mut groups: Vec<(Option<String>, Vec<&Crash>)> = Vec::new();
         for crash in &self.guarantees.crashes {
             let landing = crash.describe_landing();
@@ -335,22 +355,9 @@ impl Story {
             }
         }
         groups.sort_by_key(|(landing, _)| landing.is_none());
-        let shown = groups.iter().take(SENTENCES_MAX);
-        let mut lines: Vec<_> = shown
-            .map(|(landing, group)| describe_group(landing.as_deref(), group))
-            .collect();
-        let omitted: usize = groups
-            .iter()
-            .skip(SENTENCES_MAX)
-            .map(|(_, group)| group.len())
-            .sum();
-        if omitted > 0 {
-            lines.push(format!("story.json has {omitted} more"));
-        }
-        if let (Some(number @ 2..), Some(first)) = (self.segments, lines.first_mut()) {
-            *first = format!("In segment {number}, {first}");
-        }
-        lines
+        groups
+            .into_iter()
+            .map(|(landing, group)| (describe_group(landing.as_deref(), &group), group))
     }
 }
 

@@ -4,6 +4,7 @@
 //! usually saw a history that is not linearizable too, and that counterexample gets a proof of its own.
 
 use checker::history::words::verb;
+use checker::judge::DefectiveMember;
 use checker::verdict::{CheckReport, Finding, FindingKind, Guarantee, Judgement, Verdict};
 use serde::{Deserialize, Serialize};
 
@@ -31,6 +32,12 @@ pub struct Guarantees {
     pub operations: Option<u64>,
     /// The requests that fit no order, unless they are [`Story::proof`].
     pub counterexample: Option<Proof>,
+    /// Whether the counterexample shows a known bug that does not explain the headline.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_counterexample_unrelated: bool,
+    /// The sentence of [`Story::about`] that describes the known bug, if one bug explains the run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
     /// The crashes that the plan caused. For a long run, those of the reported segment.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub crashes: Vec<Crash>,
@@ -74,6 +81,7 @@ impl Guarantees {
             && let Some(finding) = smallest_counterexample(judgement)
         {
             guarantees.counterexample = prove(recorded, finding);
+            guarantees.is_counterexample_unrelated = unrelated_bug(judgement, finding).is_some();
         }
         guarantees
     }
@@ -121,15 +129,19 @@ impl Guarantees {
 }
 
 impl Story {
-    /// The proofs to show, each with the name of its guarantee.
+    /// The proofs, each with the name of its guarantee. The counterexample is first, unless it is unrelated.
     pub(crate) fn proofs(&self) -> impl Iterator<Item = (&str, &Proof)> {
         let guarantees = &self.guarantees;
-        [
+        let mut proofs = [
             (Guarantee::Linearizable.name(), &guarantees.counterexample),
             (guarantees.proved.as_str(), &self.proof),
-        ]
-        .into_iter()
-        .filter_map(|(name, proof)| Some((name, proof.as_ref()?)))
+        ];
+        if guarantees.is_counterexample_unrelated {
+            proofs.reverse();
+        }
+        proofs
+            .into_iter()
+            .filter_map(|(name, proof)| Some((name, proof.as_ref()?)))
     }
 }
 
@@ -162,21 +174,41 @@ fn prove(recorded: &Recorded<'_>, finding: &Finding) -> Option<Proof> {
         &blame,
         &databases,
     )?;
-    let (_, headline) = sentence::leading(judgement)?;
-    if let Some(issue) = &finding.issue
-        && finding.issue != headline.issue
-    {
+    if let Some(issue) = unrelated_bug(judgement, finding) {
         proof.lead += &format!(" This is {issue}, which does not explain the headline.");
     }
     Some(proof)
 }
 
-/// The linearizability violation that cites the fewest requests, preferably one with the headline's cause.
+/// A finding's known bug, unless that is the headline's too.
+fn unrelated_bug<'a>(judgement: &Judgement, finding: &'a Finding) -> Option<&'a String> {
+    let (_, headline) = sentence::leading(judgement)?;
+    finding
+        .issue
+        .as_ref()
+        .filter(|issue| Some(*issue) != headline.issue.as_ref())
+}
+
+/// The linearizability violation that cites the fewest requests, preferably one with the headline's cause. Of equal
+/// ones, the clearest sets the headline's member against a sound one.
 fn smallest_counterexample(judgement: &Judgement) -> Option<&Finding> {
     let (_, headline) = sentence::leading(judgement)?;
+    let defects = DefectiveMember::all_of(judgement);
+    let is_sound = |member: &String| defects.iter().all(|defect| defect.member != *member);
     violations(judgement, Guarantee::Linearizable)
         .filter(|finding| finding.cited().next().is_some())
-        .min_by_key(|finding| (finding.issue != headline.issue, finding.cited().count()))
+        .min_by_key(|finding| {
+            let has_member = headline
+                .odd
+                .iter()
+                .any(|member| finding.members.contains(member));
+            (
+                finding.issue != headline.issue,
+                finding.cited().count(),
+                !finding.members.iter().any(is_sound),
+                !has_member,
+            )
+        })
 }
 
 /// The violation of the first screen's first proof, on which the timeline opens.
@@ -184,7 +216,9 @@ pub(crate) fn first_violation(judgement: &Judgement) -> Option<&Finding> {
     let (check, headline) = sentence::leading(judgement)?;
     match (check.verdict, check.guarantee) {
         (Verdict::Violated, Guarantee::Linearizable) => Some(headline),
-        (Verdict::Violated, _) => smallest_counterexample(judgement).or(Some(headline)),
+        (Verdict::Violated, _) => smallest_counterexample(judgement)
+            .filter(|finding| unrelated_bug(judgement, finding).is_none())
+            .or(Some(headline)),
         _ => None,
     }
 }

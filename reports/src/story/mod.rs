@@ -22,6 +22,7 @@ mod crashes;
 mod divergence;
 mod event;
 mod failed_steps;
+pub(crate) mod faulty;
 #[doc(hidden)]
 pub mod focus;
 mod gaps;
@@ -41,6 +42,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use blame::Blame;
 pub use context::{Context, ContextEvent, Relevance};
 pub use crashes::{Crash, CrashKind, Landing, Operation};
+pub(crate) use crashes::{Locator, SENTENCES_MAX as CRASH_SENTENCES_MAX};
 pub use divergence::{DatabaseEvidence, WrongWrite};
 pub use failed_steps::FailedStep;
 pub use guarantees::Guarantees;
@@ -179,6 +181,7 @@ impl Story {
             let logs = files.map_or(&[][..], |files| &files.logs);
             story.sentence = sentence::broken(&recorded, &violation);
             story.about = about::of(&recorded, &violation, &story.sentence, logs);
+            story.guarantees.cause = about::cause(judgement);
             if let Some(files) = files {
                 story.set_context(&recorded, &violation, files);
             }
@@ -250,12 +253,6 @@ impl Story {
     pub fn place(&self) -> String {
         format!("{} on {}", self.scenario, self.store)
     }
-}
-
-/// Whether the headline is about a hang or a crash, whose time says nothing about when the members' data diverged.
-pub(crate) fn is_about_outage(judgement: &Judgement) -> bool {
-    let leading = sentence::leading(judgement).map(|(check, _)| check.guarantee);
-    matches!(leading, Some(Guarantee::Live | Guarantee::ProcessStaysUp))
 }
 
 /// A copy of the run's plan whose list of upgrade and downgrade targets keeps only the stores that a member was

@@ -60,7 +60,7 @@ impl Proof {
         }
     }
 
-    pub(super) fn wrong_response(&self) -> Option<&Request> {
+    pub(crate) fn wrong_response(&self) -> Option<&Request> {
         self.requests.iter().find(|request| request.odd)
     }
 

@@ -177,7 +177,7 @@ fn unavailable_minority(recorded: &Recorded<'_>, check: &CheckReport) -> Vec<Str
 }
 
 /// When the first wrong message of the leading finding's failure arrived.
-fn first_sign(
+pub(super) fn first_sign(
     recorded: &Recorded<'_>,
     leading: &CheckReport,
     finding: &Finding,
@@ -214,7 +214,7 @@ fn first_sign(
 }
 
 /// Whether a member that violates this guarantee has a different state from the others.
-fn is_divergence(guarantee: Guarantee) -> bool {
+pub(super) fn is_divergence(guarantee: Guarantee) -> bool {
     use Guarantee as G;
     matches!(
         guarantee,

@@ -3,11 +3,9 @@
 //! A summary is written with a *limit*: the number of lines that each paragraph or list may take. [`fit`] lowers the
 //! limit until the summary fits. Paths and commands are never shortened, and `index.html` has all that is omitted.
 
-use checker::history::words::printable;
-
 use super::Suite;
 use crate::story::Guarantees;
-use crate::text::{Text, wrap_words};
+use crate::text::{Text, shorten};
 
 pub(super) const WIDTH: usize = 80;
 /// The width that remains beside a row's label.
@@ -100,34 +98,5 @@ impl Log {
         self.text
             .path_row("Summary", &format!("{place}/index.html"));
         self.text.line(&format!("Covered: {covered}."));
-    }
-}
-
-/// Cuts `text` so that it wraps to at most `lines` lines: after a sentence if possible, and otherwise after a word.
-fn shorten(text: &str, width: usize, lines: usize) -> String {
-    let text = printable(text);
-    if wrap_words(&text, width).len() <= lines {
-        return text;
-    }
-    let mut wrapped = wrap_words(&text, width - 1);
-    wrapped.truncate(lines);
-    let start = wrapped.join(" ");
-    match format!("{start} ").rfind(". ") {
-        Some(end) => start[..=end].to_owned(),
-        None => start + "…",
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn text_is_cut_after_a_sentence_or_a_word() {
-        let text = "m1 was killed. It lost é/1 and é/2.";
-        assert_eq!(shorten(text, 20, 2), text);
-        assert_eq!(shorten(text, 20, 1), "m1 was killed.");
-        assert_eq!(shorten(text, 10, 1), "m1 was…");
-        assert_eq!(shorten("a/long/path here", 5, 1), "a/long/path…");
     }
 }

@@ -126,7 +126,7 @@ fn table(suite: &Suite, rows: &[Row<'_>]) -> Markup {
         table {
             thead {
                 tr {
-                    th {}
+                    th { span.sr { "Scenario" } }
                     @for store in &suite.stores { th.release title=(store.name) { (store.short) } }
                     th.fix { "Bug" }
                     th.fix { "Fixed in" }

@@ -4,19 +4,19 @@ use checker::history::words::count;
 use harm::ClientFinding;
 
 use super::{NOTE_PREFIX, TestResult, TestRun};
+use crate::terminal::{Limits, write_story};
 use crate::text::{Text, TextStyle};
-use crate::witness::write_story;
 use crate::{Story, clock};
 
 const FINDINGS_MAX: usize = 2;
 const FAULTS_MAX: usize = 3;
 
 /// Writes the result of the user's command, and then the verdict on the store.
-pub(crate) fn write(text: &mut Text<'_>, story: &Story, test: &TestResult) {
+pub(crate) fn write(text: &mut Text<'_>, story: &Story, test: &TestResult, limits: &Limits) {
     write_command(text, test);
     if test.is_store_at_fault() {
         text.end();
-        write_story(text, &story.of_store(test));
+        write_story(text, &story.of_store(test), limits);
     } else {
         list(text, "Store", std::slice::from_ref(&test.store));
     }

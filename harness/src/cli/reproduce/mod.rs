@@ -150,7 +150,7 @@ fn reproduce(args: &Args, report: &mut Report) -> anyhow::Result<Exit> {
         }
         (goal, is_measured) = (args.goal(&original, FailureRate::Measured(hits))?, true);
     }
-    args.announce(goal, &original, &repetition, is_measured);
+    args.announce(goal, &original, repetition.plants_bug(), is_measured);
     (report.tally, report.attempts) = run_attempts(args, goal, &repetition, &original)?;
     report.miss_chance = report.tally.miss_chance(goal);
     Ok(report.tally.exit(goal))
@@ -304,19 +304,13 @@ impl Args {
         })
     }
 
-    fn announce(
-        &self,
-        goal: Goal,
-        original: &Original,
-        repetition: &Repetition,
-        is_measured: bool,
-    ) {
+    fn announce(&self, goal: Goal, original: &Original, plants_bug: bool, is_measured: bool) {
         // The user of another build may expect the bug to be gone.
         if let Some(planted) = &original.plan.planted
             && (self.expect.is_some() || self.again.rerun().store.is_some())
         {
             let bug = printable(&planted.issue);
-            if repetition.plants_bug() {
+            if plants_bug {
                 errln!("The plan plants bug {bug} in every attempt.");
             } else {
                 errln!("This release already has bug {bug}, so it is not planted.");

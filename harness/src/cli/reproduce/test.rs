@@ -42,7 +42,12 @@ pub(super) fn reproduce(
         errln!("gauntlet: this build cannot be judged: {}", causes(&error));
         return Ok(Exit::NothingRan);
     }
-    args.announce(goal, original, args.rate.is_some());
+    args.announce(
+        goal,
+        original,
+        original.plan.planted.is_some(),
+        args.rate.is_some(),
+    );
     let before = TestEnd {
         outcome: &original.outcome,
         record,

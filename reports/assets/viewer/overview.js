@@ -1,0 +1,137 @@
+// Draws the whole run, as `reports::figure::overview` defines it. From the top: the events' numbers, the members'
+// revisions, a line for each member, the plan's steps and the time.
+import { labelTimes, timeScale } from "./axes.js";
+import { drawCurves } from "./curves.js";
+import { isFaulty, run } from "./data.js";
+import { element, isFullWindow } from "./dom.js";
+import { CROSS, memberColour, painter } from "./paint.js";
+/** @import { RunEvent, Step } from "./data.js" */
+/** @import { Paint } from "./paint.js" */
+
+/** @typedef {ReturnType<typeof overviewLayout>} Strip */
+
+const STRIP = { numbers: 22, plot: 62, line: 18, lowLine: 13, lines: 100, text: 17, stepWidthMin: 12 };
+const TRIANGLE = "m1-3l5 3l-5 3zm2 2v2";
+const DIAMOND = "m0-5l5 5l-5 5l-5-5zm0 2.5l2.5 2.5l-2.5 2.5l-2.5-2.5zv4";
+const EVENT_SYMBOLS = { crash: CROSS, exit: CROSS, divergence: "m0-6v12", violation: DIAMOND };
+
+const numberedEvents = () => run.overview.events.filter(({ caption }) => caption);
+const restarts = () => run.away.filter(({ why, until }) => why === "down" && until >= run.start && until < run.end);
+
+/**
+ * The full window has room for neither captions nor a second plot of the revisions.
+ * @param {number} width
+ */
+function overviewLayout(width) {
+  const isLow = isFullWindow(), top = isLow || !numberedEvents().length ? 0 : STRIP.numbers;
+  const plot = isLow || !run.curves.length ? 0 : STRIP.plot, floor = top + plot + (plot && 4);
+  const line = Math.min(isLow ? STRIP.lowLine : STRIP.line, STRIP.lines / run.members.length);
+  const linesTop = floor + 6, bottom = linesTop + line * run.members.length;
+  return {
+    ...timeScale(width, [run.start, run.end]), top, plot, floor, line, bottom,
+    height: Math.round(bottom + STRIP.text * (run.overview.steps.length ? 2 : 1)),
+    /** The height of a member's line. Events of the whole cluster are above the first. */
+    y: (/** @type {string | null} */ name) => linesTop + line * Math.max(run.members.indexOf(name ?? "") + 0.5, run.members.length === 1 ? 0.5 : 0),
+  };
+}
+
+/** @type {(canvas: HTMLCanvasElement, width: number, density: number) => Strip} */
+export function drawOverview(canvas, width, density) {
+  const strip = overviewLayout(width), paint = painter(canvas, width, strip.height, density);
+  for (const x of labelTimes(strip, paint, strip.height - 3)) paint.fill(paint.colour.faint, x, strip.height - STRIP.text, 1, 3);
+  for (const step of run.overview.steps) {
+    const [left, right] = stepEdges(strip, step);
+    paint.fill(paint.colour.fill, left, strip.top, right - left, strip.bottom - strip.top);
+  }
+  if (strip.top) drawNumbers(strip, paint);
+  if (strip.plot) drawCurves(strip, paint);
+  drawSteps(strip, paint);
+  run.members.forEach((_, member) => drawLife(strip, paint, member));
+  for (const { members: [member], until } of restarts()) paint.symbol(`M${strip.x(until)} ${strip.y(run.members[member])}${TRIANGLE}`, paint.colour.soft);
+  for (const event of run.overview.events) paint.symbol(`M${strip.x(event.at)} ${strip.y(event.member)}${EVENT_SYMBOLS[event.kind]}`, eventColour(paint, event));
+  return strip;
+}
+
+/** @type {(paint: Paint, event: RunEvent) => string} */
+const eventColour = ({ colour }, { kind }) => (kind === "crash" ? colour.ink : colour.odd);
+
+/**
+ * A step is drawn wide enough for a crash inside it.
+ * @type {(strip: Strip, step: Step) => number[]}
+ */
+function stepEdges(strip, { from, until, crash }) {
+  const least = Math.min(STRIP.stepWidthMin, (strip.right - strip.left) / run.overview.steps.length / 2);
+  const margin = Math.max(least - (strip.x(until) - strip.x(from)), 0) / 2;
+  const left = strip.x(from) - margin, right = strip.x(until) + margin;
+  return crash === null ? [left, right] : [Math.min(left, strip.x(crash) - 8), Math.max(right, strip.x(crash) + 8)];
+}
+
+/**
+ * Labels that do not fit are omitted, so those of steps with a crash are drawn first.
+ * @type {(strip: Strip, paint: Paint) => void}
+ */
+function drawSteps(strip, paint) {
+  const { ctx, colour } = paint;
+  Object.assign(ctx, { strokeStyle: colour.soft, lineWidth: 1 });
+  for (const step of run.overview.steps.toSorted((a, b) => Number(a.crash === null) - Number(b.crash === null))) {
+    const { members, label } = step, [left, right] = stepEdges(strip, step);
+    for (const name of members.length ? members.filter((name) => run.members.includes(name)) : run.members) {
+      paint.fill(colour.line, left, strip.y(name) - strip.line * 0.42, right - left, strip.line * 0.84);
+      ctx.strokeRect(left, strip.y(name) - strip.line * 0.42, right - left, strip.line * 0.84);
+    }
+    const words = paint.shorten(label, 200), { width } = ctx.measureText(words);
+    const x = Math.max(Math.min((left + right - width) / 2, strip.right - width), 0);
+    paint.text(words, x, strip.bottom + 12, colour.ink);
+  }
+}
+
+/**
+ * Draws a member's line. It is dotted while the member is unavailable, and highlighted while it is faulty.
+ * @type {(strip: Strip, paint: Paint, member: number) => void}
+ */
+function drawLife(strip, paint, member) {
+  const { colour } = paint, name = run.members[member], y = strip.y(name), own = colour[memberColour(member)];
+  paint.name(run.generic ? "History" : paint.shorten(name, strip.left - 12), 0, y + 4, isFaulty(name, run.start, run.end) ? colour.odd : own);
+  const outages = run.away.filter(({ members }) => members.includes(member));
+  for (let x = Math.round(strip.x(run.overview.started[member])); x < strip.right; x++) {
+    const time = strip.timeAt(x);
+    if (outages.some(({ from, until }) => from <= time && time < until)) paint.fill(colour.soft, x, y - 0.5, Number(x % 3 === 0), 1);
+    else if (isFaulty(name, time)) paint.fill(colour.odd, x, y - 1.5, 1.3, 3);
+    else paint.fill(colour.faint, x, y - 1, 1.3, 2);
+  }
+}
+
+/**
+ * Moves the numbers apart as far as needed, and joins each to its event.
+ * @type {(strip: Strip, paint: Paint) => void}
+ */
+function drawNumbers(strip, paint) {
+  const { ctx, colour } = paint, events = numberedEvents(), radius = 8, pitch = 2 * radius + 3;
+  let x = 0;
+  ctx.textAlign = "center";
+  paint.setFont("600 11px");
+  events.forEach((event, i) => {
+    x = Math.min(Math.max(strip.x(event.at), x + pitch), strip.right - (events.length - 1 - i) * pitch);
+    Object.assign(ctx, { strokeStyle: colour.faint, fillStyle: eventColour(paint, event), lineWidth: 1 });
+    ctx.stroke(new Path2D(`M${x} ${2 * radius}L${strip.x(event.at)} ${strip.top + 6}V${strip.y(event.member)}`));
+    ctx.fill(new Path2D(`M${x} 0a${radius} ${radius} 0 1 0 0.01 0z`));
+    paint.text(String(i + 1), x, radius + 4, colour.page);
+  });
+  paint.setFont();
+  ctx.textAlign = "left";
+}
+
+/** Explains the symbols that the picture has. */
+export function overviewLegend() {
+  const { events, steps } = run.overview, kinds = new Set(events.map(({ kind }) => kind));
+  const entries = [
+    steps.length > 0 && ["", "▭", "operation or fault"],
+    kinds.has("crash") && ["", "✕", "crash"],
+    kinds.has("exit") && ["odd", "✕", "unplanned exit"],
+    run.away.length > 0 && ["", "┄", "unavailable"],
+    restarts().length > 0 && ["quiet", "►", "restart"],
+    run.faulty.length > 0 && ["odd", "━", "faulty"],
+    kinds.has("violation") && ["odd", "◆", "violation"],
+  ];
+  return entries.flatMap((entry) => (entry ? [element("span", "", element("b", entry[0], entry[1]), " ", entry[2])] : []));
+}

@@ -1,0 +1,195 @@
+//! The data of the picture of the whole run, which `assets/viewer/overview.js` draws.
+//!
+//! A crash, its restart and the first wrong response can be milliseconds apart, which leaves no room for labels. So
+//! the main events are numbered, and their captions are text on the page.
+
+use checker::history::{FaultAction, ProcessEventKind};
+use scenarios::plan::about;
+use serde::Serialize;
+
+use super::us;
+use crate::faults::FaultSpan;
+use crate::recorded::Recorded;
+use crate::story::{CRASH_SENTENCES_MAX, Locator, faulty};
+use crate::{Landing, Proof, Story, clip, clock};
+
+/// More steps or crashes than this could not be told apart.
+const MARKS_MAX: usize = 5_000;
+const DIVERGENCES_MAX: usize = 3;
+
+#[derive(Debug, Serialize)]
+pub(super) struct Overview<'a> {
+    /// When each member was first started, or 0 if it was running before the first record.
+    started: Vec<u64>,
+    steps: Vec<Step<'a>>,
+    events: Vec<Event<'a>>,
+}
+
+/// An operation, or a fault that is not a crash.
+#[derive(Debug, Serialize)]
+struct Step<'a> {
+    members: &'a [String],
+    from: u64,
+    until: u64,
+    label: String,
+    /// When the last crash inside the step was recorded, which can be just after the step failed.
+    crash: Option<u64>,
+}
+
+#[derive(Debug, Serialize)]
+struct Event<'a> {
+    kind: EventKind,
+    /// `None` if no single member is concerned.
+    member: Option<&'a str>,
+    at: u64,
+    /// A sentence without a full stop. Of several crashes that landed alike, only the first has one.
+    caption: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum EventKind {
+    /// A crash that the plan caused.
+    Crash,
+    /// An exit that the plan did not cause.
+    Exit,
+    Divergence,
+    Violation,
+}
+
+impl<'a> Overview<'a> {
+    pub(super) fn of(recorded: &Recorded<'a>, story: &'a Story) -> Self {
+        let started = recorded.members.iter().map(|name| {
+            match recorded.run.processes().find(|event| event.member == *name) {
+                Some(first) if first.event == ProcessEventKind::Started => us(first.at),
+                _ => 0,
+            }
+        });
+        let mut events = exits(recorded, story);
+        events.extend(divergences(recorded, story));
+        events.extend(violation(story));
+        events.retain(|event| event.at >= us(recorded.start));
+        events.sort_by_key(|event| event.at);
+        Self {
+            started: started.collect(),
+            steps: steps(recorded, story),
+            events,
+        }
+    }
+
+    /// The captions, in the order of their numbers.
+    pub(super) fn captions(&self) -> Vec<(EventKind, String)> {
+        self.events
+            .iter()
+            .filter_map(|event| Some((event.kind, event.caption.clone()?)))
+            .collect()
+    }
+}
+
+fn steps<'a>(recorded: &Recorded<'a>, story: &Story) -> Vec<Step<'a>> {
+    let locator = Locator::new(recorded);
+    let to_step = |span: &FaultSpan<'a>| {
+        // An addition can outlast its step.
+        let (from, until) = if span.kind() == Some(FaultAction::MemberAdd) {
+            let addition = locator.addition(span)?;
+            (addition.from, addition.until)
+        } else {
+            (span.from, span.until)
+        };
+        let period = from..=span.ended.unwrap_or(until);
+        let is_inside = |landing: &Landing| {
+            landing.is_during
+                && span.targets.contains(&landing.member)
+                && period.contains(&landing.from)
+        };
+        let crash = story
+            .guarantees
+            .crashes
+            .iter()
+            .rfind(|crash| crash.landing.as_ref().is_some_and(is_inside));
+        Some(Step {
+            members: span.targets,
+            from: us(from),
+            until: us(until),
+            label: clip(&span.words()),
+            crash: crash.map(|crash| us(crash.at)),
+        })
+    };
+    recorded
+        .faults
+        .iter()
+        .filter(|span| span.until >= recorded.start && is_drawn_as_step(span))
+        .filter_map(to_step)
+        .take(MARKS_MAX)
+        .collect()
+}
+
+/// Crashes and restarts have marks of their own, and arming a fault does nothing yet.
+fn is_drawn_as_step(span: &FaultSpan<'_>) -> bool {
+    span.was_done()
+        && about(span.action).is_some_and(|action| !action.quiet && action.after.is_none())
+        && !matches!(
+            span.action,
+            "kill" | "power_loss" | "arm" | "disarm" | "release" | "gofail"
+        )
+}
+
+fn exits<'a>(recorded: &Recorded<'a>, story: &'a Story) -> Vec<Event<'a>> {
+    let mut events = Vec::new();
+    for (index, (sentence, group)) in story.crash_groups().enumerate() {
+        let mut caption = (index < CRASH_SENTENCES_MAX).then_some(sentence);
+        events.extend(group.into_iter().take(MARKS_MAX).map(|crash| Event {
+            kind: EventKind::Crash,
+            member: Some(&crash.member),
+            at: us(crash.at),
+            caption: caption.take(),
+        }));
+    }
+    events.extend(recorded.unplanned_ends().take(MARKS_MAX).map(|exit| Event {
+        kind: EventKind::Exit,
+        member: Some(&exit.member),
+        at: us(exit.at),
+        caption: None,
+    }));
+    events
+}
+
+fn divergences<'a>(recorded: &Recorded<'a>, story: &Story) -> Vec<Event<'a>> {
+    let events = recorded.members.iter().copied().filter_map(|member| {
+        let at = faulty::first_divergence(recorded, story, member)?;
+        Some(Event {
+            kind: EventKind::Divergence,
+            member: Some(member),
+            at: us(at),
+            caption: Some(format!(
+                "{member} was first seen to diverge at {}",
+                clock::moment(at)
+            )),
+        })
+    });
+    events.take(DIVERGENCES_MAX).collect()
+}
+
+/// The violation that the first screen proves. Its mark is where the response arrived.
+fn violation(story: &Story) -> Option<Event<'_>> {
+    let proof = story.proofs().next().map(|(_, proof)| proof);
+    let wrong = proof.and_then(Proof::wrong_response);
+    let request = wrong.or_else(|| proof?.requests.last());
+    let at = request
+        .map(|request| request.until.unwrap_or(request.from))
+        .or(story.since)?;
+    let member = match proof {
+        Some(_) => wrong.map(|wrong| &wrong.member),
+        None => story.odd.first(),
+    };
+    let caption = match wrong {
+        Some(wrong) => format!("The violation above: {}'s result is wrong", wrong.member),
+        None => "The violation above".to_owned(),
+    };
+    Some(Event {
+        kind: EventKind::Violation,
+        member: member.map(String::as_str),
+        at: us(at),
+        caption: Some(caption),
+    })
+}
