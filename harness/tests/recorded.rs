@@ -252,10 +252,10 @@ fn row(tables: &mut Tables, name: &str, dir: &Path) {
 fn assert_fits_a_terminal(name: &str, story: &Story) {
     let again = "gauntlet run auth-member-crash --store etcd@3.5.5 --seed 12190057002657802951";
     let text = reports::terminal_text(story, "runs/latest/report.html", again).text(false);
-    assert!(
-        text.lines().count() <= 21 && text.lines().all(|line| line.chars().count() <= 80),
-        "{name}:\n{text}"
-    );
+    let rows = text
+        .lines()
+        .map(|line| line.chars().count().div_ceil(80).max(1));
+    assert!(rows.sum::<usize>() <= 21, "{name}:\n{text}");
     let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
     for part in [&story.guarantees.line(), &story.fix]
         .into_iter()

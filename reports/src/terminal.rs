@@ -72,13 +72,28 @@ impl Limits {
 
 /// Renders the terminal summary: headline, fix, proof, report path and command. An empty path or command is omitted.
 pub fn terminal_text<'s>(story: &'s Story, report: &str, again: &str) -> Text<'s> {
+    fit(story, report, again, ROWS_MAX)
+}
+
+/// Like [`terminal_text`] without a command, and leaves room for the text that follows.
+#[doc(hidden)]
+pub fn terminal_text_before<'s>(story: &'s Story, report: &str, following: &str) -> Text<'s> {
+    fit(
+        story,
+        report,
+        "",
+        ROWS_MAX.saturating_sub(count_rows(following)),
+    )
+}
+
+fn fit<'s>(story: &'s Story, report: &str, again: &str, rows_max: usize) -> Text<'s> {
     let mut limits = Limits {
         is_detailed: false,
         ..Limits::DETAILED
     };
     for cut in Limits::CUTS {
         let text = render(story, report, again, &limits);
-        if count_rows(&text.text(false)) <= ROWS_MAX {
+        if count_rows(&text.text(false)) <= rows_max {
             return text;
         }
         cut(&mut limits);

@@ -348,13 +348,15 @@ fn print_examples(examples: &[Attempt]) {
         match (&outcome.story, report, &outcome.why) {
             (Some(story), Some(report), _) if !has_printed_story => {
                 has_printed_story = true;
-                out_painted(&reports::terminal_text(
+                let shrink =
+                    shrink_command(outcome).map(|command| rows::command("Shrink it", &command));
+                out_painted(&reports::terminal_text_before(
                     story,
                     &report.to_string_lossy(),
-                    "",
+                    shrink.as_deref().unwrap_or_default(),
                 ));
-                if let Some(command) = shrink_command(outcome) {
-                    outln!("{}", rows::command("Shrink it", &command));
+                if let Some(shrink) = shrink {
+                    outln!("{shrink}");
                 }
             }
             (_, _, Some(why)) => outln!("No verdict: {why}"),
