@@ -30,24 +30,34 @@ pub(super) fn for_scenario(name: &str) -> Option<String> {
     Some(printable(&hint))
 }
 
-/// Suggests `--store` if the unexpected argument is a store, and the command has that flag.
-pub(super) fn suggest_store_flag(error: &mut clap::Error, cli: &clap::Command) {
-    let verb = std::env::args_os()
-        .skip(1)
-        .find_map(|word| cli.find_subcommand(word));
-    if error.kind() == ErrorKind::UnknownArgument
-        && let Some(verb) = verb
-        && verb
-            .get_arguments()
-            .any(|arg| arg.get_long() == Some("store"))
-        && let Some(ContextValue::String(argument)) = error.get(ContextKind::InvalidArg)
-        && let Some(flag) = store_flag(argument)
-    {
-        let tip = printable(&format!("to choose the store, pass {flag}"));
-        error.insert(
-            ContextKind::Suggested,
-            ContextValue::StyledStrs(vec![tip.into()]),
-        );
+/// Adds a tip if a scenario is in the place of the command, or a store lacks its flag.
+pub(super) fn add_tip(error: &mut clap::Error, cli: &clap::Command) {
+    if let Some(tip) = tip(error, cli) {
+        let tips = ContextValue::StyledStrs(vec![printable(&tip).into()]);
+        error.insert(ContextKind::Suggested, tips);
+    }
+}
+
+fn tip(error: &clap::Error, cli: &clap::Command) -> Option<String> {
+    match error.kind() {
+        ErrorKind::InvalidSubcommand => {
+            let name = error.get(ContextKind::InvalidSubcommand)?.to_string();
+            scenarios::find(&name).ok()?;
+            Some(format!(
+                "to run that scenario, use gauntlet run {}",
+                quoted(&name)
+            ))
+        }
+        ErrorKind::UnknownArgument => {
+            let verb = std::env::args_os()
+                .skip(1)
+                .find_map(|word| cli.find_subcommand(word))?;
+            verb.get_arguments()
+                .find(|arg| arg.get_long() == Some("store"))?;
+            let flag = store_flag(&error.get(ContextKind::InvalidArg)?.to_string())?;
+            Some(format!("to choose the store, pass {flag}"))
+        }
+        _ => None,
     }
 }
 

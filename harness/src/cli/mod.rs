@@ -241,7 +241,7 @@ pub fn main() -> ExitCode {
     let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
         Err(mut error) => {
-            hints::suggest_store_flag(&mut error, &command());
+            hints::add_tip(&mut error, &command());
             let _ = error.print();
             let wrong = error.use_stderr();
             return exit_code(if wrong { Exit::Usage } else { Exit::Holds });

@@ -358,8 +358,10 @@ fn conclude(outcomes: &[Outcome], requested_runs: u64) -> Conclusion {
     let steps: u64 = outcomes.iter().map(|outcome| outcome.faults).sum();
     let mut conclusion = Conclusion::new(exit, runs);
     // A pass has already stated the length of its history, which includes the harness's own requests.
-    let mut stories = outcomes.iter().filter_map(|outcome| outcome.story.as_ref());
-    if stories.all(|story| story.guarantees.operations.is_none()) {
+    if outcomes
+        .iter()
+        .all(|outcome| outcome.verdict != Some(Verdict::Holds))
+    {
         conclusion = conclusion.and(Coverage::any(requests, "request(s)"));
     }
     conclusion.and(Coverage::any(steps, "completed step(s)"))

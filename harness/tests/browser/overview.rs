@@ -96,3 +96,21 @@ fn no_finding_marks_a_sound_member_as_wrong() {
         "{marked:?}"
     );
 }
+
+#[test]
+#[ignore = "needs Chromium"]
+fn a_bad_crash_state_is_in_view_and_leaves_its_member_sound() {
+    let mut page = Explorer::of_recorded("3.5.5/states-defrag");
+    let legend = page.text("#symbols");
+    assert!(
+        legend.contains("violation") && !legend.contains("faulty"),
+        "{legend}"
+    );
+    let crashed_at: f64 = page
+        .text("h1")
+        .split(' ')
+        .find_map(|word| word.parse().ok())
+        .unwrap();
+    let [from, until] = span(&mut page);
+    assert!((from..until).contains(&crashed_at));
+}

@@ -57,6 +57,7 @@ fn near_misses_get_a_hint() {
     tar.finish().unwrap();
     for (line, hint) in [
         ("run job/plan.toml", "gauntlet reproduce job/plan.toml"),
+        ("steady", "gauntlet run steady"),
         ("run job", "gauntlet reproduce job"),
         ("run report.html", "gauntlet reproduce report.html"),
         ("run steady etcd@3.5.5", "--store etcd@3.5.5"),

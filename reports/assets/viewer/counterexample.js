@@ -3,7 +3,7 @@ import { ROOM } from "./axes.js";
 import { evidenceOf, findRow, run, sortedFindings, wrongRowsOf } from "./data.js";
 import { byId } from "./dom.js";
 import { isInView, observers, reveal, state } from "./state.js";
-import { outcomeOf, printable, sourceOf, unpadded } from "./words.js";
+import { listed, moment, outcomeOf, printable, sourceOf, unpadded } from "./words.js";
 /** @import { Band, Sheet } from "./axes.js" */
 /** @import { Row } from "./data.js" */
 /** @import { Paint } from "./paint.js" */
@@ -86,9 +86,19 @@ function describeCounterexample() {
   return [...order, ...wrongRowsOf(state.finding).map((row) => `Wrong: ${name(row)}${run.generic ? "" : " on " + row.members}, ${responseOf(row)}.`)].join(" ");
 }
 
+/**
+ * A finding's title can name only the sound member that revealed it, and several findings can have one title.
+ * @param {Row} finding
+ */
+function menuEntry(finding) {
+  const members = run.faulty.length ? wrongRowsOf(finding).map(({ members }) => members) : [];
+  const parts = [finding.result, !finding.extra?.untimed && moment(finding.at, 10_000), members.length && `wrong: ${listed(members)}`, finding.text];
+  return printable(parts.filter(Boolean).join(" · "));
+}
+
 export function startCounterexample() {
   const chooser = /** @type {HTMLSelectElement} */ (byId("finding"));
-  chooser.append(...sortedFindings().map(({ result, text, number }) => new Option(printable(`${result} · ${text}`), String(number))));
+  chooser.append(...sortedFindings().map((finding) => new Option(menuEntry(finding), String(finding.number))));
   chooser.hidden = !chooser.length;
   chooser.onchange = () => {
     const finding = findRow(["finding", Number(chooser.value)]);

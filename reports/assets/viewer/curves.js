@@ -53,20 +53,20 @@ export function drawCurves(sheet, paint) {
     ctx.stroke();
     ctx.restore();
   };
-  // A dotted line bridges periods without data: a restart, or a revision that rose while the member did not respond.
+  // A dashed line bridges periods without data: a restart, or a revision that rose while the member did not respond.
   const silence = Math.max(250e3, (run.end - run.start) / 1000);
   /** @type {(member: number, from: number[], until: number[]) => void} */
-  const dotted = (member, from, until) => stroke(member, differs(member, until[0]), () => {
+  const bridge = (member, from, until) => stroke(member, differs(member, until[0]), () => {
     ctx.moveTo(x(from[0]), y(from[1]));
     ctx.lineTo(x(until[0]), y(until[1]));
-  }, [1.5, 5]);
+  }, [5, 3]);
   for (const { member, at, revision } of shown) {
     const last = Math.min(above(at, until), at.length - 1);
     /** @param {number} i */
     const isSilent = (i) => at[i + 1] - at[i] > silence && revision[i + 1] > revision[i];
     for (let i = Math.max(above(at, from) - 1, 0); i < last; ) {
       if (isSilent(i)) {
-        dotted(member, [at[i], revision[i]], [at[++i], revision[i]]);
+        bridge(member, [at[i], revision[i]], [at[++i], revision[i]]);
         continue;
       }
       const odd = differs(member, at[i]);
@@ -81,7 +81,7 @@ export function drawCurves(sheet, paint) {
     const before = run.curves[i - 1];
     if (before?.member !== next.member) return;
     const last = before.at.length - 1;
-    if (sheet.shows(before.at[last], next.at[0])) dotted(next.member, [before.at[last], before.revision[last]], [next.at[0], next.revision[0]]);
+    if (sheet.shows(before.at[last], next.at[0])) bridge(next.member, [before.at[last], before.revision[last]], [next.at[0], next.revision[0]]);
   });
   ctx.restore();
   nameCurves(sheet, paint, y);

@@ -48,7 +48,12 @@ export function drawOverview(canvas, width, density) {
   drawSteps(strip, paint);
   run.members.forEach((_, member) => drawLife(strip, paint, member));
   for (const { members: [member], until } of restarts()) paint.symbol(`M${strip.x(until)} ${strip.y(run.members[member])}${TRIANGLE}`, paint.colour.soft);
-  for (const event of run.overview.events) paint.symbol(`M${strip.x(event.at)} ${strip.y(event.member)}${EVENT_SYMBOLS[event.kind]}`, eventColour(paint, event));
+  // An exit can be the violation, whose symbol would hide it.
+  for (const event of run.overview.events.toSorted((a, b) => Number(a.kind === "exit") - Number(b.kind === "exit"))) {
+    const x = strip.x(event.at), y = strip.y(event.member);
+    if (!run.members.includes(event.member ?? "")) paint.fill(paint.colour.odd, x - 1, y, 2, strip.bottom - y);
+    paint.symbol(`M${x} ${y}${EVENT_SYMBOLS[event.kind]}`, eventColour(paint, event));
+  }
   return strip;
 }
 
@@ -66,23 +71,33 @@ function stepEdges(strip, { from, until, crash }) {
   return crash === null ? [left, right] : [Math.min(left, strip.x(crash) - 8), Math.max(right, strip.x(crash) + 8)];
 }
 
-/**
- * Labels that do not fit are omitted, so those of steps with a crash are drawn first.
- * @type {(strip: Strip, paint: Paint) => void}
- */
+/** @type {(strip: Strip, paint: Paint) => void} */
 function drawSteps(strip, paint) {
   const { ctx, colour } = paint;
   Object.assign(ctx, { strokeStyle: colour.soft, lineWidth: 1 });
-  for (const step of run.overview.steps.toSorted((a, b) => Number(a.crash === null) - Number(b.crash === null))) {
-    const { members, label } = step, [left, right] = stepEdges(strip, step);
-    for (const name of members.length ? members.filter((name) => run.members.includes(name)) : run.members) {
+  for (const step of run.overview.steps) {
+    const [left, right] = stepEdges(strip, step);
+    for (const name of run.members.filter((name) => !step.members.length || step.members.includes(name))) {
       paint.fill(colour.line, left, strip.y(name) - strip.line * 0.42, right - left, strip.line * 0.84);
       ctx.strokeRect(left, strip.y(name) - strip.line * 0.42, right - left, strip.line * 0.84);
     }
-    const words = paint.shorten(label, 200), { width } = ctx.measureText(words);
-    const x = Math.max(Math.min((left + right - width) / 2, strip.right - width), 0);
-    paint.text(words, x, strip.bottom + 12, colour.ink);
   }
+  // Labels that do not fit are omitted, so steps with a crash come first, and then those nearest to the violation.
+  /** @param {Step} step */
+  const rank = ({ crash, from }) => (crash === null ? Math.abs(from - (run.moment ?? 0)) : -1);
+  for (const step of run.overview.steps.toSorted((a, b) => rank(a) - rank(b))) {
+    const [left, right] = stepEdges(strip, step), { width } = ctx.measureText(step.label);
+    paint.text(step.label, Math.min((left + right - width) / 2, strip.right - width), strip.bottom + 12, colour.ink);
+  }
+}
+
+/**
+ * Names the steps at a position, one on each line.
+ * @type {(strip: Strip, x: number) => string}
+ */
+export function describeSteps(strip, x) {
+  const steps = run.overview.steps.filter((step) => stepEdges(strip, step)[0] <= x && x <= stepEdges(strip, step)[1]);
+  return steps.map(({ label, members }) => [label, ...members].join(" ")).join("\n");
 }
 
 /**
@@ -102,11 +117,13 @@ function drawLife(strip, paint, member) {
 }
 
 /**
- * Moves the numbers apart as far as needed, and joins each to its event.
+ * Moves the numbers apart as far as needed, and joins each to its event. If there are too many, none is repeated.
  * @type {(strip: Strip, paint: Paint) => void}
  */
 function drawNumbers(strip, paint) {
-  const { ctx, colour } = paint, events = numberedEvents(), radius = 8, pitch = 2 * radius + 3;
+  const { ctx, colour } = paint, all = numberedEvents(), radius = 8, pitch = 2 * radius + 3;
+  const captions = [...new Set(all.map(({ caption }) => caption))], isCrowded = all.length * pitch > 0.8 * (strip.right - strip.left);
+  const events = isCrowded ? captions.flatMap((caption) => all.find((event) => event.caption === caption) ?? []) : all;
   let x = 0;
   ctx.textAlign = "center";
   paint.setFont("600 11px");
@@ -115,7 +132,7 @@ function drawNumbers(strip, paint) {
     Object.assign(ctx, { strokeStyle: colour.faint, fillStyle: eventColour(paint, event), lineWidth: 1 });
     ctx.stroke(new Path2D(`M${x} ${2 * radius}L${strip.x(event.at)} ${strip.top + 6}V${strip.y(event.member)}`));
     ctx.fill(new Path2D(`M${x} 0a${radius} ${radius} 0 1 0 0.01 0z`));
-    paint.text(String(i + 1), x, radius + 4, colour.page);
+    paint.text(String(captions.indexOf(event.caption) + 1), x, radius + 4, colour.page);
   });
   paint.setFont();
   ctx.textAlign = "left";
@@ -128,9 +145,10 @@ export function overviewLegend() {
     steps.length > 0 && ["", "▭", "operation or fault"],
     kinds.has("crash") && ["", "✕", "crash"],
     kinds.has("exit") && ["odd", "✕", "unplanned exit"],
-    run.away.length > 0 && ["", "┄", "unavailable"],
+    run.away.length > 0 && ["", "┄", [...new Set(run.away.map(({ why }) => why))].join(" or ")],
     restarts().length > 0 && ["quiet", "►", "restart"],
     run.faulty.length > 0 && ["odd", "━", "faulty"],
+    kinds.has("divergence") && ["odd", "|", "divergence"],
     kinds.has("violation") && ["odd", "◆", "violation"],
   ];
   return entries.flatMap((entry) => (entry ? [element("span", "", element("b", entry[0], entry[1]), " ", entry[2])] : []));

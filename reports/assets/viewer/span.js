@@ -2,7 +2,7 @@
 import { run } from "./data.js";
 import { byId, element, onKeys } from "./dom.js";
 import { VIEW_KEYS } from "./input.js";
-import { drawOverview, overviewLegend } from "./overview.js";
+import { describeSteps, drawOverview, overviewLegend } from "./overview.js";
 import { keepDrawn } from "./paint.js";
 import { observers, pan, state, update, viewSpan } from "./state.js";
 import { moment } from "./words.js";
@@ -58,6 +58,7 @@ function listenToDrags() {
   };
   stripNode.onpointermove = (event) => {
     stripNode.style.cursor = (drag ?? dragFrom(xOf(event))).cursor;
+    stripNode.title = describeSteps(drawnStrip, xOf(event));
     follow(event);
   };
   stripNode.onpointerup = (event) => {

@@ -1,5 +1,6 @@
 //! Converts findings to rows, and pairs each wrong response with what was expected.
 
+use checker::history::CrashWindow;
 use checker::run::Op;
 use checker::verdict::{CheckReport, Finding, Guarantee, Verdict};
 use harm::ClientFinding;
@@ -99,7 +100,15 @@ fn store_row<'a>(
 ) -> Row<'a> {
     let (cited, _) = recorded.cited(finding);
     let last_response = cited.iter().filter_map(|op| op.ret).max();
-    let at = finding.at.or(finding.since).or(last_response);
+    let window = recorded
+        .run
+        .crash_states()
+        .and_then(|record| finding.crash_window(record));
+    let at = window
+        .map(CrashWindow::crashed_at)
+        .or(finding.at)
+        .or(finding.since)
+        .or(last_response);
     let blame = Blame::of(recorded, check.guarantee, finding, replay);
     let members = if blame.members.is_empty() {
         &finding.members

@@ -3,6 +3,8 @@
 //! A crash, its restart and the first wrong response can be milliseconds apart, which leaves no room for labels. So
 //! the main events are numbered, and their captions are text on the page.
 
+use std::collections::HashSet;
+
 use checker::history::{FaultAction, ProcessEventKind};
 use scenarios::plan::about;
 use serde::Serialize;
@@ -11,7 +13,7 @@ use super::us;
 use crate::faults::FaultSpan;
 use crate::recorded::Recorded;
 use crate::story::{CRASH_SENTENCES_MAX, Locator, faulty};
-use crate::{Landing, Proof, Story, clip, clock};
+use crate::{Landing, Proof, Story, clock};
 
 /// More steps or crashes than this could not be told apart.
 const MARKS_MAX: usize = 5_000;
@@ -42,7 +44,7 @@ struct Event<'a> {
     /// `None` if no single member is concerned.
     member: Option<&'a str>,
     at: u64,
-    /// A sentence without a full stop. Of several crashes that landed alike, only the first has one.
+    /// A sentence without a full stop. Crashes that landed alike share it, and its number.
     caption: Option<String>,
 }
 
@@ -79,9 +81,11 @@ impl<'a> Overview<'a> {
 
     /// The captions, in the order of their numbers.
     pub(super) fn captions(&self) -> Vec<(EventKind, String)> {
+        let mut seen = HashSet::new();
         self.events
             .iter()
             .filter_map(|event| Some((event.kind, event.caption.clone()?)))
+            .filter(|(_, caption)| seen.insert(caption.clone()))
             .collect()
     }
 }
@@ -111,7 +115,7 @@ fn steps<'a>(recorded: &Recorded<'a>, story: &Story) -> Vec<Step<'a>> {
             members: span.targets,
             from: us(from),
             until: us(until),
-            label: clip(&span.words()),
+            label: span.action.replace('_', " "),
             crash: crash.map(|crash| us(crash.at)),
         })
     };
@@ -137,12 +141,12 @@ fn is_drawn_as_step(span: &FaultSpan<'_>) -> bool {
 fn exits<'a>(recorded: &Recorded<'a>, story: &'a Story) -> Vec<Event<'a>> {
     let mut events = Vec::new();
     for (index, (sentence, group)) in story.crash_groups().enumerate() {
-        let mut caption = (index < CRASH_SENTENCES_MAX).then_some(sentence);
+        let caption = (index < CRASH_SENTENCES_MAX).then_some(sentence);
         events.extend(group.into_iter().take(MARKS_MAX).map(|crash| Event {
             kind: EventKind::Crash,
             member: Some(&crash.member),
             at: us(crash.at),
-            caption: caption.take(),
+            caption: caption.clone(),
         }));
     }
     events.extend(recorded.unplanned_ends().take(MARKS_MAX).map(|exit| Event {
@@ -179,6 +183,7 @@ fn violation(story: &Story) -> Option<Event<'_>> {
         .map(|request| request.until.unwrap_or(request.from))
         .or(story.since)?;
     let member = match proof {
+        Some(proof) if proof.members().len() == 1 => request.map(|request| &request.member),
         Some(_) => wrong.map(|wrong| &wrong.member),
         None => story.odd.first(),
     };

@@ -93,10 +93,7 @@ pub(crate) fn describe(story: &Story, text: &str) -> Markup {
 }
 
 fn member(story: &Story, name: &str) -> Markup {
-    let mut requests = story.proofs().flat_map(|(_, proof)| &proof.requests);
-    let is_faulty = story.odd.iter().any(|odd| odd == name)
-        || requests.any(|request| request.odd && request.member == name);
-    html! { span.odd[is_faulty] { (printable(name)) } }
+    html! { span.odd[story.odd.iter().any(|odd| odd == name)] { (printable(name)) } }
 }
 
 const STYLE: &str = concat!(

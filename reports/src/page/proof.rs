@@ -7,7 +7,7 @@ use checker::history::words::printable;
 use checker::verdict::Guarantee;
 use maud::{Markup, html};
 
-use super::{describe, member};
+use super::describe;
 use crate::recorded::Recorded;
 use crate::story::NOT_LINEARIZABLE;
 use crate::{Proof, Request, Story};
@@ -17,15 +17,15 @@ pub(super) fn pictures(recorded: &Recorded<'_>, story: &Story) -> Markup {
     html! {
         @for (index, (guarantee, proof)) in story.proofs().enumerate() {
             @let resolution = time_resolution(proof);
-            @let picture = picture(proof, story, guarantee, &|request| label(recorded, request, resolution));
+            @let picture = picture(proof, guarantee, &|request| label(recorded, request, resolution));
             @if index == 0 {
                 div.proof {
-                    p { (verdict(guarantee)) (describe(story, &proof.lead)) " " b { (describe(story, &proof.question)) } }
+                    p { (verdict(guarantee, ":")) (describe(story, &proof.lead)) " " b { (describe(story, &proof.question)) } }
                     (picture)
                 }
             } @else {
                 details.proof {
-                    summary { span { (verdict(guarantee)) (printable(&proof.lead)) } }
+                    summary { span { (verdict(guarantee, " is violated too.")) (printable(&proof.lead)) } }
                     (picture)
                 }
             }
@@ -33,10 +33,10 @@ pub(super) fn pictures(recorded: &Recorded<'_>, story: &Story) -> Markup {
     }
 }
 
-fn verdict(guarantee: &str) -> Markup {
+fn verdict(guarantee: &str, ending: &str) -> Markup {
     html! {
         @if guarantee == Guarantee::Linearizable.name() { b { (NOT_LINEARIZABLE) } " " }
-        @else if !guarantee.is_empty() { b { (guarantee) ":" } " " }
+        @else if !guarantee.is_empty() { b { (guarantee) (ending) } " " }
     }
 }
 
@@ -50,14 +50,15 @@ fn label(recorded: &Recorded<'_>, request: &Request, resolution: u64) -> String 
     }
 }
 
-fn picture(
-    proof: &Proof,
-    story: &Story,
-    guarantee: &str,
-    label: &dyn Fn(&Request) -> String,
-) -> Markup {
+fn picture(proof: &Proof, guarantee: &str, label: &dyn Fn(&Request) -> String) -> Markup {
     let is_counterexample = guarantee == Guarantee::Linearizable.name();
     let lanes = proof.members();
+    let is_wrong = |name: &str| {
+        proof
+            .requests
+            .iter()
+            .any(|request| request.odd && request.member == name)
+    };
     let columns = proof.columns();
     let orders: Vec<_> = columns
         .windows(2)
@@ -65,7 +66,7 @@ fn picture(
         .collect();
     html! {
         div.lanes {
-            div.names aria-hidden="true" { @for name in &lanes { div { (member(story, name)) } } }
+            div.names aria-hidden="true" { @for name in &lanes { div.odd[is_wrong(name)] { (printable(name)) } } }
             @for (index, column) in columns.iter().enumerate() {
                 div.requests {
                     @for name in &lanes {
@@ -157,7 +158,7 @@ mod tests {
                 requests: requests.into(),
                 ..Proof::default()
             };
-            let markup = picture(&proof, &Story::default(), "", &|_| String::new()).into_string();
+            let markup = picture(&proof, "", &|_| String::new()).into_string();
             assert_eq!(markup.contains("<svg"), has_arrow, "{markup}");
         }
     }

@@ -307,7 +307,7 @@ pub(super) fn fix(report: &Report<'_>) -> (String, Vec<Bug>) {
         let but = if explained {
             ""
         } else {
-            ", but does not explain this violation"
+            ", but nothing shows that it caused this violation"
         };
         text.push(format!("{} was planted for this run{but}.", bug.name));
     }

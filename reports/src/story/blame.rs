@@ -14,7 +14,7 @@ use super::violation::is_different_data;
 use crate::recorded::Recorded;
 
 pub(crate) struct Blame {
-    /// The faulty members. The finding names or cites each of them.
+    /// The faulty members. The finding names or cites each of them, unless they are unavailable.
     pub(crate) members: Vec<String>,
     /// The run's defects, if the finding is attributed to one of them. All other members are then sound.
     defects: Vec<DefectiveMember>,
@@ -47,6 +47,9 @@ impl Blame {
                     .damaged_since(member, at.unwrap_or(recorded.end))
                     .is_some()
             });
+        } else if guarantee == Guarantee::Live {
+            let members = unavailable_minority(recorded);
+            return Self { members, ..blame };
         } else if is_decided_by_replay(recorded, guarantee, finding, databases) {
             let compared = members.len();
             members.retain(|member| databases.faulty.contains(member));
@@ -127,6 +130,24 @@ pub(super) fn response_time(finding: &Finding, op: &Op<'_>) -> Option<u64> {
         Request::Watch(_) => finding.at,
         _ => op.ret.or(finding.at),
     }
+}
+
+/// The members that did not recover. If a majority is unavailable, no single member is blamed.
+fn unavailable_minority(recorded: &Recorded<'_>) -> Vec<String> {
+    let mut odd: Vec<_> = recorded
+        .report
+        .judgement
+        .checks
+        .iter()
+        .filter(|check| check.guarantee == Guarantee::Live)
+        .flat_map(|check| &check.findings)
+        .flat_map(|finding| &finding.odd)
+        .cloned()
+        .collect();
+    odd.sort_unstable();
+    odd.dedup();
+    let most = 2 * odd.len() > recorded.run.roster().members().len();
+    if most { Vec::new() } else { odd }
 }
 
 /// With auth, sound members reject entries too, so the replay alone does not decide.

@@ -359,7 +359,7 @@ impl<'a> KeyHistory<'a> {
 }
 
 fn repetition_lead(member: &str) -> String {
-    format!("This write was sent once, but {member} applied it twice.")
+    format!("A write was sent once, but {member} applied it twice.")
 }
 
 fn lack_lead(write: &Op<'_>, member: &str) -> String {

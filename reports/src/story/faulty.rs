@@ -17,8 +17,8 @@ pub(crate) struct FaultyPeriod {
     pub(crate) until: u64,
 }
 
-/// The periods of the recorded defects that explain a violation. A member that the headline blames for anything else is
-/// faulty from the first sign.
+/// The periods of the recorded defects that explain a violation. Without one, a member that has diverged or does not
+/// recover is faulty from the first sign. Other violations, such as a bad crash state, leave no lasting damage.
 pub(crate) fn periods(recorded: &Recorded<'_>, story: &Story) -> Vec<FaultyPeriod> {
     let judgement = recorded.report.judgement;
     let mut periods: Vec<_> = DefectiveMember::all_of(judgement)
@@ -35,6 +35,10 @@ pub(crate) fn periods(recorded: &Recorded<'_>, story: &Story) -> Vec<FaultyPerio
             until: defect.until.unwrap_or(recorded.end),
         })
         .collect();
+    let is_lasting = |guarantee| is_divergence(guarantee) || guarantee == Guarantee::Live;
+    if !story.guarantees.proved.parse().is_ok_and(is_lasting) {
+        return periods;
+    }
     let since = story.since.unwrap_or(recorded.end);
     for member in &story.odd {
         if !periods

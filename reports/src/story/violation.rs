@@ -7,8 +7,10 @@
 use std::collections::BTreeMap;
 
 use checker::history::{Asked, CrashWindow, Response};
+use checker::judge::DefectiveMember;
 use checker::verdict::{CheckReport, Finding, FindingKind, Guarantee, Verdict};
 
+use super::blame::involved_members;
 use super::{Blame, DatabaseEvidence, Proof, proof, sentence};
 use crate::recorded::Recorded;
 
@@ -37,11 +39,8 @@ impl<'a> Violation<'a> {
         if check.verdict != Verdict::Violated {
             return None;
         }
-        let finding = plainest_form(check, leading);
-        let mut blame = Blame::of(recorded, check.guarantee, finding, databases);
-        if check.guarantee == Guarantee::Live && !blame.has_defects() {
-            blame.members = unavailable_minority(recorded, check);
-        }
+        let finding = plainest_form(recorded, check, leading);
+        let blame = Blame::of(recorded, check.guarantee, finding, databases);
         let proof = proof::of(recorded, check.guarantee, finding, &blame, databases);
         let odd = blame.members.clone();
         let wrong_response = proof.as_ref().and_then(Proof::wrong_response);
@@ -102,14 +101,29 @@ pub(super) fn is_different_data(guarantee: Guarantee, finding: &Finding) -> bool
 }
 
 /// Prefers different data to the different hashes that follow from it. A finding about revisions cites every member that
-/// it compares, whereas one about contents cites only two.
-fn plainest_form<'a>(check: &'a CheckReport, leading: &'a Finding) -> &'a Finding {
+/// it compares, whereas one about contents cites only two. If all members differ, it prefers the first that was damaged.
+fn plainest_form<'a>(
+    recorded: &Recorded<'_>,
+    check: &'a CheckReport,
+    leading: &'a Finding,
+) -> &'a Finding {
+    let defects = DefectiveMember::all_of(recorded.report.judgement);
+    let omits_first_damaged = |other: &Finding| {
+        leading.odd.is_empty()
+            && defects
+                .first()
+                .is_some_and(|first| !involved_members(recorded, other).contains(&first.member))
+    };
     check
         .findings
         .iter()
         .filter(|other| other.issue == leading.issue && is_different_data(check.guarantee, other))
         .min_by_key(|other| {
-            other.finding_kind() != Some(FindingKind::Revision) || other.members != leading.members
+            (
+                omits_first_damaged(other),
+                other.finding_kind() != Some(FindingKind::Revision)
+                    || other.members != leading.members,
+            )
         })
         .unwrap_or(leading)
 }
@@ -160,20 +174,6 @@ fn responsible_leader<'a>(recorded: &Recorded<'a>, finding: &Finding) -> Option<
         .iter()
         .find(|(_, member)| member.id == leader)?;
     Some(name)
-}
-
-/// The members that did not recover. If a majority is unavailable, no single member is blamed.
-fn unavailable_minority(recorded: &Recorded<'_>, check: &CheckReport) -> Vec<String> {
-    let mut odd: Vec<_> = check
-        .findings
-        .iter()
-        .flat_map(|finding| &finding.odd)
-        .cloned()
-        .collect();
-    odd.sort_unstable();
-    odd.dedup();
-    let most = 2 * odd.len() > recorded.run.roster().members().len();
-    if most { Vec::new() } else { odd }
 }
 
 /// When the first wrong message of the leading finding's failure arrived.
