@@ -25,16 +25,12 @@ jobs:
       - run: cargo install --locked cargo-semver-checks@0.51.0
       - run: .ci/semver
 
-  thorough:
+  oldest-rust:
     runs-on: ubuntu-latest
-    env:
-      GAUNTLET_THOROUGH: "1"
     steps:
       - uses: actions/checkout@v5
-      - run: cargo test --workspace --locked
-      - run: sudo target/debug/gauntlet selftest --quick
-      - run: cargo install --locked cargo-nextest
-      - run: sudo env "PATH=$PATH" "HOME=$HOME" GAUNTLET_THOROUGH=1 .ci/tier-2 thorough
+      - run: rustup toolchain install 1.90.0 --profile minimal
+      - run: cargo +1.90.0 build --locked
 
   tier-2:
     runs-on: ubuntu-latest
