@@ -85,8 +85,8 @@ fn a_pass_prints_the_path_of_its_report() {
         let output = gauntlet(&args).output().unwrap();
         let printed = String::from_utf8_lossy(&output.stdout);
         assert!(output.status.success(), "{printed}");
-        // A second run has its own "Not covered" line if its coverage differs.
-        assert!(printed.lines().count() <= 7 + count, "{printed}");
+        // A second run is printed in full if its coverage differs, as it can on a slow machine.
+        assert!(printed.lines().count() <= 4 + 4 * count, "{printed}");
         let paths = printed.split_whitespace();
         let reports = paths.filter(|path| std::path::Path::new(path).is_file());
         assert_eq!(reports.count(), count, "{printed}");
