@@ -4,15 +4,15 @@ use serde::{Deserialize, Serialize};
 
 /// Defines [`DefectSymptom`]. A row is a variant, its name in files, and its meaning.
 macro_rules! symptoms {
-    ($($variant:ident $name:literal $meaning:literal;)+) => {
+    ($($variant:ident $(= $discriminant:literal)? $name:literal $meaning:literal;)+) => {
         /// Evidence that a member's state is wrong, which needs no comparison with its peers.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
         #[non_exhaustive]
         pub enum DefectSymptom {
-            $(#[doc = $meaning] #[serde(rename = $name)] $variant,)+
+            $(#[doc = $meaning] #[serde(rename = $name)] $variant $(= $discriminant)?,)+
             /// A symptom of a newer format.
             #[serde(other, rename = "other")]
-            Other,
+            Other = 11,
         }
 
         impl DefectSymptom {
@@ -42,7 +42,8 @@ symptoms! {
     MissingPermissions "missing-permissions" "it had no permissions in memory for an existing user";
     DamagedDatabase "damaged-database" "a step had changed the content of its database";
     WrongResponse "wrong-response" "it gave a response that matches one of the bug's signatures";
-    DroppedEntry "dropped-entry" "its database had writes that a forced start cut from its WAL, so new members lack them";
+    // `Other` was released as 11, and serde needs it to be the last variant.
+    DroppedEntry = 12 "dropped-entry" "its database had writes that a forced start cut from its WAL, so new members lack them";
     RejectedTokens "rejected-tokens" "it rejected the tokens that it had just issued";
 }
 

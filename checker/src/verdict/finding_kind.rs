@@ -182,7 +182,6 @@ finding_kinds! {
     "Consistency of auth" {
         Probe "probe" "a member allows or denies a request contrary to the user's permissions";
         Login "login" "a member rejects a login that other members accept";
-        TokenRejected "token-rejected" "a member rejects the tokens that it has just issued";
         Accounts "accounts" "members list different users or roles";
     }
     "Membership" {
@@ -249,6 +248,10 @@ finding_kinds! {
         LostVote "lost-vote" "a member voted before its vote was durable, or forgets it in a restart";
         LostEntries "lost-entries" "a member acknowledged entries to a leader before they were durable, or lacks them after a restart";
         EarlyResponse "early-response" "a write was acknowledged to a client before it was durable on a majority";
+    }
+    // New kinds go last, so that released variants keep their discriminants. A topic may be repeated.
+    "Consistency of auth" {
+        TokenRejected "token-rejected" "a member rejects the tokens that it has just issued";
     }
 }
 

@@ -207,7 +207,13 @@ fn findings() -> Vec<String> {
          [crash states](../crash-states.md). Some kinds are [special cases](#special-cases) of others."
             .to_owned(),
     ];
-    for kinds in FindingKind::ALL.chunk_by(|kind, next| kind.topic() == next.topic()) {
+    let mut by_topic = FindingKind::ALL.to_vec();
+    by_topic.sort_by_key(|kind| {
+        FindingKind::ALL
+            .iter()
+            .position(|first| first.topic() == kind.topic())
+    });
+    for kinds in by_topic.chunk_by(|kind, next| kind.topic() == next.topic()) {
         let rows = kinds
             .iter()
             .map(|kind| [format!("`{kind}`"), kind.meaning().to_owned()]);
