@@ -232,3 +232,22 @@ fn a_member_that_lacks_a_lease_without_keys_is_found() {
     let line = gauntlet.run_until_known("PR 20071", &["./grant.toml", "--store=etcd@3.5.16"]);
     assert_eq!(line["broken"], serde_json::json!(["lease"]));
 }
+
+#[test]
+#[ignore = "needs etcd releases"]
+fn a_learner_that_outlasts_a_forced_start_is_a_known_bug() {
+    let scenario = r#"
+        name = "own"
+        title = "A forced start from a snapshot that has a learner"
+        cluster = { members = 2, snapshot_count = 20, flags = ["--strict-reconfig-check=false"] }
+        traffic = { profile = "writes", time = "500 ms", clients = 1, rate = 30 }
+        step = [
+          { do = "member_add", learner = true },
+          { do = "puts", count = 100, prefix = "a/" },
+          { do = "force_new_cluster", target = "leader" },
+        ]
+    "#;
+    let gauntlet = Gauntlet::new();
+    std::fs::write(gauntlet.out.path().join("own.toml"), scenario).unwrap();
+    gauntlet.run_until_known("PR 20896", &["./own.toml", "--store=etcd@3.5.16"]);
+}

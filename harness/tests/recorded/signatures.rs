@@ -27,6 +27,7 @@ const OVERLAPS: &[(&str, &str)] = &[
     ("CVE-2026-33343", "CVE-2026-44283"),
     ("CVE-2026-44283", "CVE-2026-33343"),
     ("PR 13676", "13766"),
+    ("PR 20896", "PR 20055"),
     ("force-new-cluster-loses", "13766"),
     ("force-new-cluster-loses", "14370"),
 ];

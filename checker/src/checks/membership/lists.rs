@@ -94,7 +94,7 @@ impl Model<'_> {
             return Some(Mismatch::new(
                 FindingKind::NeverAdded,
                 "",
-                format!("lists {}, which nobody added", label()),
+                format!("lists {}, which does not belong to the cluster", label()),
             ));
         };
         if !state.may_be_present(window) {
