@@ -58,25 +58,28 @@ pub fn html_with_segments(
 ) -> String {
     let recorded = Recorded::new(report);
     let packed = figure::pack(&recorded, story, files);
-    // A violation's segment comes first. Otherwise the last segment is no more important than the others.
     let whole_run = whole_run::section(&recorded, sealed);
-    let is_violated = story.verdict == Verdict::Violated;
     let body = html! {
         @match &story.test {
             Some(test) => (command::section(&recorded, story, test)),
             None => (first::section(&recorded, story)),
         }
-        @if !is_violated { (whole_run) }
+        @if !is_overview_first(story) { (whole_run) }
         (viewer::section(&recorded, story, &packed))
         (crash_states::section(&recorded))
         (context::section(story))
         (checks::section(&recorded, story))
         (plots::section(&recorded))
-        @if is_violated { (whole_run) }
+        @if is_overview_first(story) { (whole_run) }
         (end::section(&recorded, story))
         (folded::section(&recorded, story, measurements))
     };
     around(&recorded, story, &body, &packed.data)
+}
+
+/// A violation's segment comes first. Otherwise the last segment is no more important than the others.
+fn is_overview_first(story: &Story) -> bool {
+    story.verdict == Verdict::Violated
 }
 
 /// Renders a text of the run's summary, with diverged members highlighted and bugs linked.
