@@ -87,6 +87,14 @@ fn a_pass_prints_the_path_of_its_report() {
         assert!(output.status.success(), "{printed}");
         // A second run is printed in full if its coverage differs, as it can on a slow machine.
         assert!(printed.lines().count() <= 4 + 4 * count, "{printed}");
+        let words: Vec<_> = printed.split_whitespace().collect();
+        let counts = words.windows(2).filter(|pair| {
+            pair[0].ends_with(|last: char| last.is_ascii_digit())
+                && ["operation", "request"]
+                    .iter()
+                    .any(|noun| pair[1].starts_with(noun))
+        });
+        assert!((1..=count).contains(&counts.count()), "{printed}");
         let paths = printed.split_whitespace();
         let reports = paths.filter(|path| std::path::Path::new(path).is_file());
         assert_eq!(reports.count(), count, "{printed}");

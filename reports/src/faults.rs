@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use checker::history::{FaultAction, FaultPhase, FaultRecord};
 use checker::run::Run;
-use scenarios::plan::{About, Act, Action, Arm, Binding, Edge, Place, Plan, about};
+use scenarios::plan::{Act, Action, Arm, Binding, Edge, Place, Plan, about};
 
 /// The action name that is recorded for a skipped fault, such as a fault on watches when clients have none open.
 pub const NO_EFFECT: &str = FaultAction::NoEffect.name();
@@ -49,6 +49,11 @@ impl FaultState {
 impl FaultSpan<'_> {
     pub(crate) fn kind(&self) -> Option<FaultAction> {
         FaultAction::from_name(self.action)
+    }
+
+    /// A step that follows another, such as a restart, ends a fault and is not one itself.
+    pub(crate) fn is_fault(&self) -> bool {
+        about(self.action).is_some_and(|action| !action.quiet && action.after.is_none())
     }
 
     /// Whether the step acted on the cluster, rather than waiting or being skipped.
@@ -275,8 +280,6 @@ fn exposure_between<'s, 'a>(
     requests: &[Interval],
     aftermath: u64,
 ) -> FaultExposure<'s, 'a> {
-    // A step that follows another, such as a restart, ends a fault and is not one itself.
-    let is_fault = |row: &About| !row.quiet && row.after.is_none();
     // An armed fault disturbs nothing before its first hit.
     let mut hits: BTreeMap<usize, Interval> = BTreeMap::new();
     for hit in spans
@@ -288,7 +291,7 @@ fn exposure_between<'s, 'a>(
     let is_arm = |span: &FaultSpan<'_>| span.action == "arm";
     let disturbing = spans
         .iter()
-        .filter(|span| span.state == FaultState::Done && about(span.action).is_some_and(is_fault))
+        .filter(|span| span.state == FaultState::Done && span.is_fault())
         .filter(|span| !is_arm(span) || hits.contains_key(&span.step));
     let interval = |fault: &FaultSpan<'_>| {
         if is_arm(fault) {

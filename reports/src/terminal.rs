@@ -41,7 +41,7 @@ impl Limits {
         lines: usize::MAX,
     };
 
-    /// What a summary gives up, in order.
+    /// The ways to shorten a summary, in the order in which they are tried.
     const CUTS: [fn(&mut Self); 9] = [
         |limits| limits.context_rows = 1,
         |limits| limits.has_raft_table = false,
@@ -240,8 +240,7 @@ fn explanation(story: &Story, limits: &Limits) -> String {
     if has_landed && guarantees.proved != Guarantee::Recovers.name() {
         return cause.clone();
     }
-    let events = story.about.split(cause).next().unwrap_or_default();
-    format!("{} {cause}", shorten(events.trim_end()))
+    format!("{} {cause}", shorten(&guarantees.before_cause))
         .trim_start()
         .to_owned()
 }

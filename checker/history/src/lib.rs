@@ -124,8 +124,9 @@ pub const SCHEMA_MAJOR: u32 = 1;
 ///   `bumped_revision`, `repaired` and `read_flipped_bits`.
 /// * 1.13: the effects `defect`, `read_files`, `unread_files`, `stored_revisions` and `logs_snapshots`, a crash's whole
 ///   first stack in `last_lines`, and `damaged_members` and `early_end` in the verdict's `options`.
-/// * 1.14: `crashes`, `failed_steps`, `cause` and `is_counterexample_unrelated` in the story's `guarantees`, `first_defect` and
-///   `defect.MEMBER.TIME` in the verdict's `options`, hashes at each final revision, and the members' final leases.
+/// * 1.14: `crashes`, `failed_steps`, `cause`, `before_cause`, `differ_from_replay` and `is_counterexample_unrelated` in
+///   the story's `guarantees`, `first_defect` and `defect.MEMBER.TIME` in the verdict's `options`, hashes at each final
+///   revision, and the members' final leases.
 ///
 /// `plan.toml` has its own version. It has rounds from 1.5, `under_test` and `limits` from 1.7, `more_rounds` from 1.8,
 /// and crash states from 1.9. From 1.10 it has the event `writes`, `delay_threads`, `restore_options`,

@@ -24,7 +24,7 @@ function markSpan() {
 }
 
 /**
- * What a drag from a position does: its cursor, and the view for each time that it reaches.
+ * The cursor of a drag from a position, and the view for each time that it reaches.
  * @type {(x: number) => { cursor: string, viewAt: (time: number) => number[] }}
  */
 function dragFrom(x) {

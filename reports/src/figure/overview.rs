@@ -6,7 +6,6 @@
 use std::collections::HashSet;
 
 use checker::history::{FaultAction, ProcessEventKind};
-use scenarios::plan::about;
 use serde::Serialize;
 
 use super::us;
@@ -131,7 +130,7 @@ fn steps<'a>(recorded: &Recorded<'a>, story: &Story) -> Vec<Step<'a>> {
 /// Crashes and restarts have marks of their own, and arming a fault does nothing yet.
 fn is_drawn_as_step(span: &FaultSpan<'_>) -> bool {
     span.was_done()
-        && about(span.action).is_some_and(|action| !action.quiet && action.after.is_none())
+        && span.is_fault()
         && !matches!(
             span.action,
             "kill" | "power_loss" | "arm" | "disarm" | "release" | "gofail"

@@ -12,7 +12,7 @@ use super::proof::user_of;
 use super::requests::SHORT;
 use super::sentence::{changed, leading};
 use super::violation::Violation;
-use super::{Bug, Proof, event, is_word_at};
+use super::{Bug, Proof, Story, event, is_word_at};
 use crate::focus;
 use crate::recorded::Recorded;
 use crate::{LogEntry, Report, capital, clip, clock};
@@ -22,35 +22,34 @@ const SENTENCES_MAX: usize = 3;
 /// A long run can have any number of members.
 const ALLOWED_EXITS_MAX: usize = 5;
 
-/// Builds the paragraph below the headline. Empty if there is nothing to add.
-pub(super) fn of(
+/// Sets the paragraph below the story's headline. It is empty if there is nothing to add.
+pub(super) fn explain(
+    story: &mut Story,
     recorded: &Recorded<'_>,
     violation: &Violation<'_>,
-    headline: &str,
     logs: &[LogEntry],
-) -> String {
-    let bug = known_bug(recorded.report.judgement);
-    let cause = cause(recorded.report.judgement);
+) {
     let mut sentences = Vec::new();
     if let Some(window) = violation.crash_window {
         sentences.push(crate::crash_states::about(window));
-        sentences.extend(cause);
-        return sentences.join(" ");
+    } else {
+        sentences.extend(event::before(recorded, violation, logs));
+        sentences.extend(locate(recorded, violation, &story.sentence));
+        sentences.extend(details(recorded, violation));
+        sentences.extend(alterations(recorded));
     }
-    sentences.extend(event::before(recorded, violation, logs));
-    sentences.extend(locate(recorded, violation, headline));
-    sentences.extend(details(recorded, violation));
-    sentences.extend(alterations(recorded));
-    sentences.truncate(SENTENCES_MAX - usize::from(cause.is_some()));
-    sentences.extend(cause);
-    sentences.extend(bug.map(|bug| format!("{}.", capital(&bug.costs))));
+    if let Some(bug) = known_bug(recorded.report.judgement) {
+        sentences.truncate(SENTENCES_MAX - 1);
+        story.guarantees.before_cause = sentences.join(" ");
+        let cause = format!("The bug: {}.", bug.title);
+        story.guarantees.cause = Some(cause.clone());
+        sentences.push(cause);
+        if violation.crash_window.is_none() {
+            sentences.push(format!("{}.", capital(&bug.costs)));
+        }
+    }
     sentences.truncate(SENTENCES_MAX);
-    sentences.join(" ")
-}
-
-/// Describes the known bug that explains the run, in one sentence.
-pub(super) fn cause(judgement: &Judgement) -> Option<String> {
-    known_bug(judgement).map(|bug| format!("The bug: {}.", bug.title))
+    story.about = sentences.join(" ");
 }
 
 /// Names the member if the headline does not, and says if no fault preceded the violation.

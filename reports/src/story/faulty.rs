@@ -6,9 +6,8 @@
 use checker::judge::DefectiveMember;
 use checker::verdict::Guarantee;
 
-use super::guarantees::violations;
 use super::violation::{first_sign, is_different_data, is_divergence};
-use super::{Blame, DatabaseEvidence, Story};
+use super::{Blame, Story};
 use crate::recorded::Recorded;
 
 pub(crate) struct FaultyPeriod {
@@ -55,18 +54,6 @@ pub(crate) fn periods(recorded: &Recorded<'_>, story: &Story) -> Vec<FaultyPerio
     periods
 }
 
-/// A summary keeps only the result of a replay of the WAL. It has overruled the members' vote if no finding agrees with it.
-pub(crate) fn replay_result(recorded: &Recorded<'_>, story: &Story) -> DatabaseEvidence {
-    let mut evidence = DatabaseEvidence::default();
-    if story.guarantees.proved == Guarantee::Converges.name()
-        && violations(recorded.report.judgement, Guarantee::Converges)
-            .all(|finding| finding.odd != story.odd)
-    {
-        evidence.faulty.clone_from(&story.odd);
-    }
-    evidence
-}
-
 /// When a response first showed that a member had diverged. `None` unless it is blamed for different data at the end.
 pub(crate) fn first_divergence(
     recorded: &Recorded<'_>,
@@ -77,7 +64,7 @@ pub(crate) fn first_divergence(
     let check = checks
         .iter()
         .find(|check| check.guarantee == Guarantee::Converges)?;
-    let replay = replay_result(recorded, story);
+    let replay = story.guarantees.replay();
     let (finding, blame) = check
         .findings
         .iter()

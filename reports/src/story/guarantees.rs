@@ -38,6 +38,12 @@ pub struct Guarantees {
     /// The sentence of [`Story::about`] that describes the known bug, if one bug explains the run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
+    /// The sentences of [`Story::about`] before `cause`. Empty without a cause.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub before_cause: String,
+    /// The members whose databases differ from a replay of the WAL.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub differ_from_replay: Vec<String>,
     /// The crashes that the plan caused. For a long run, those of the reported segment.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub crashes: Vec<Crash>,
@@ -84,6 +90,14 @@ impl Guarantees {
             guarantees.is_counterexample_unrelated = unrelated_bug(judgement, finding).is_some();
         }
         guarantees
+    }
+
+    /// The part of the databases' evidence that decides which members are blamed.
+    pub(crate) fn replay(&self) -> DatabaseEvidence {
+        DatabaseEvidence {
+            faulty: self.differ_from_replay.clone(),
+            write: None,
+        }
     }
 
     /// For results that have only the names.

@@ -180,8 +180,11 @@ impl Story {
         if let Some(violation) = Violation::of(&recorded, databases) {
             let logs = files.map_or(&[][..], |files| &files.logs);
             story.sentence = sentence::broken(&recorded, &violation);
-            story.about = about::of(&recorded, &violation, &story.sentence, logs);
-            story.guarantees.cause = about::cause(judgement);
+            about::explain(&mut story, &recorded, &violation, logs);
+            story
+                .guarantees
+                .differ_from_replay
+                .clone_from(&databases.faulty);
             if let Some(files) = files {
                 story.set_context(&recorded, &violation, files);
             }
