@@ -123,7 +123,7 @@ pub use library::{SLOW, find, large_scenarios, library};
 #[doc(hidden)]
 pub use locate::Mistake;
 #[doc(hidden)]
-pub use names::nearest;
+pub use names::{nearest, suggest};
 pub use planner::{plan, refuse_step};
 pub use scenario::{Overrides, Scenario};
 #[doc(hidden)]

@@ -47,6 +47,9 @@ impl Store {
             Some(("etcd", version)) => parse_version(version).map(Self::Release).map_err(bad),
             Some((other, _)) => Err(bad(format!("`{other}` is not a store that gauntlet knows"))),
             None if spec == "etcd" => Err(bad("it has no version".to_owned())),
+            None if parse_version(spec).is_ok() => {
+                Err(bad(format!("a release is written `etcd@{spec}`")))
+            }
             None => Err(bad(
                 "it is neither `etcd@<version>` nor a path with a `/` in it".to_owned(),
             )),
@@ -134,7 +137,8 @@ mod tests {
             ("etcd@", "three numbers"),
             ("etcd@3.7.4+fast", "+race and +cover"),
             ("consul@1.2.3", "`consul` is not a store"),
-            ("3.5.1", "neither"),
+            ("3.5.2", "`etcd@3.5.2`"),
+            ("kine", "neither"),
             ("", "neither"),
         ] {
             let refusal = Store::parse(spec).unwrap_err().to_string();

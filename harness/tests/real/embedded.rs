@@ -1,6 +1,6 @@
 //! Runs on processes of the embedded store, with and without planted bugs.
 
-use crate::support::{CONTENDED, Gauntlet, dir_of, text};
+use crate::support::{CONTENDED, Gauntlet, dir_of, text, write_build};
 
 #[test]
 fn the_embedded_store_is_the_default_and_holds() {
@@ -81,6 +81,36 @@ fn planted_bug_is_detected_named_and_reproduced() {
     let again = gauntlet.call(&["reproduce", &dir]);
     let printed = String::from_utf8_lossy(&again.stdout).into_owned();
     assert_eq!(again.status.code(), Some(0), "{printed}");
+}
+
+#[test]
+#[ignore = "needs etcd releases"]
+fn a_planted_bug_is_kept_for_a_wrapper_but_not_for_bisect() {
+    let gauntlet = Gauntlet::new();
+    std::fs::write(gauntlet.out.path().join("contended.toml"), CONTENDED).unwrap();
+    let (lines, code) = gauntlet.run(&["contended.toml", "--bug", "prev-kv", "--seed", "1"]);
+    assert_eq!(code, 1, "{lines:?}");
+    let dir = dir_of(&lines[0]).display().to_string();
+
+    write_build(&gauntlet.out.path().join("wrapper"), "");
+    let wrapped = gauntlet.call(&["reproduce", &dir, "--store=./wrapper"]);
+    assert_eq!(wrapped.status.code(), Some(0), "{wrapped:?}");
+
+    let bisected = gauntlet.call(&[
+        "bisect",
+        &dir,
+        "--from=3.5.0",
+        "--to=3.5.1",
+        "--runs=1",
+        "--json",
+    ]);
+    let result: serde_json::Value = serde_json::from_slice(&bisected.stdout).unwrap();
+    for end in 0..2 {
+        assert_eq!(
+            result["releases"][end]["runs"][0]["verdict"], "holds",
+            "{result}"
+        );
+    }
 }
 
 #[test]

@@ -22,15 +22,9 @@ pub fn plant(plan: &mut Plan, id: &str) -> Result<Planting, Error> {
     let id = id.trim_start_matches('#');
     let reject = |message: String| Error::Plan(vec![format!("--bug {id}: {message}")]);
     let Some((bug, put_back)) = find(id).and_then(|bug| Some((bug, bug.put_back.as_ref()?))) else {
-        let known: Vec<_> = record()
-            .iter()
-            .filter(|bug| bug.put_back.is_some())
-            .map(|bug| bug.id.as_str())
-            .collect();
-        return Err(reject(format!(
-            "no such bug can be planted; allowed: {}",
-            known.join(", ")
-        )));
+        let plantable = record().iter().filter(|bug| bug.put_back.is_some());
+        let hint = crate::suggest(id, plantable.map(|bug| bug.id.as_str()));
+        return Err(reject(format!("no such bug can be planted{hint}")));
     };
     let version = plan.store.version.trim_start_matches('v');
     let version = Version::parse(version)

@@ -120,8 +120,8 @@ impl FromStr for Feature {
     fn from_str(text: &str) -> Result<Self, String> {
         let known = Self::ALL.iter().find(|feature| feature.name() == text);
         known.copied().ok_or_else(|| {
-            let names: Vec<_> = Self::ALL.iter().map(|feature| feature.name()).collect();
-            format!("unknown feature {text:?}; allowed: {}", names.join(", "))
+            let hint = crate::suggest(text, Self::ALL.iter().map(|feature| feature.name()));
+            format!("unknown feature {text:?}{hint}")
         })
     }
 }

@@ -13,7 +13,7 @@ use checker::verdict::{Exit, Verdict};
 use hunter::sequence::Sequence;
 use hunter::session::HuntRunner;
 use reports::{allow_flags, quoted, rerun_flags};
-use runner::campaign::planting::replant;
+use runner::campaign::planting::{accepts_planting_flag, replant};
 use runner::campaign::{Outcome, PreparedRun, create_output_dir, pin_swaps, resolve};
 use runner::crash::{Focus, KEPT_STATE, with_focus};
 use runner::run::progress::Progress;
@@ -244,7 +244,7 @@ impl Rerun<'_> {
             (pin.conforms, pin.errors) = (pinned.conforms, pinned.errors);
         }
         plan.store = pin;
-        let planting_error = if is_other_store {
+        let planting_error = if is_other_store && !accepts_planting_flag(&plan, &program) {
             replant(&mut plan).err()
         } else {
             None

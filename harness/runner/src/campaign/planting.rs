@@ -1,19 +1,22 @@
 //! Looks up the known bugs that can be planted (deliberately reintroduced) in a store.
 
 use checker::history::words::printable;
+use install::Spelling;
 use scenarios::bugs::{self, Planting};
 use scenarios::plan::{Plan, PlantedBy, StoreKind};
 use store::bugs::Bug;
 
+use crate::cluster::Program;
 use crate::system::usage::usage;
 
 pub fn plant(plan: &mut Plan, id: &str) -> anyhow::Result<Planting> {
     match plan.store.kind {
         StoreKind::Etcd => Ok(bugs::plant(plan, id)?),
         StoreKind::Embedded => {
-            let bug: Bug = id
-                .parse()
-                .map_err(|error| usage(format!("--bug {id}: {error}")))?;
+            let bug: Bug = id.parse().map_err(|_| {
+                let hint = scenarios::suggest(id, Bug::ALL.iter().map(|bug| bug.id()));
+                usage(format!("--bug {id}: no such bug{hint}"))
+            })?;
             let flag = format!("--bug={bug}");
             bugs::note(plan, row(bug), PlantedBy::Flag { flag });
             Ok(Planting::Planted)
@@ -30,6 +33,17 @@ pub fn remove_planted(plan: &mut Plan) -> Option<String> {
     let planted = plan.planted.take()?;
     plan.expect.clear();
     Some(planted.issue)
+}
+
+/// Whether a binary accepts the flag that planted the plan's bug, as a wrapper of the embedded store does.
+#[doc(hidden)]
+pub fn accepts_planting_flag(plan: &Plan, program: &Program) -> bool {
+    let Some(PlantedBy::Flag { flag }) = plan.planted.as_ref().map(|planted| &planted.by) else {
+        return false;
+    };
+    program.arguments.flag_set().is_some_and(|flags| {
+        flags.is_own_build() && matches!(flags.spell(flag), Spelling::Accepted(_))
+    })
 }
 
 /// Plants a stored plan's bug again after its store was replaced, since each kind of store has its own way. A release
