@@ -6,7 +6,7 @@ use scenarios::bugs::{self, Planting};
 use scenarios::plan::{Plan, PlantedBy, StoreKind};
 use store::bugs::Bug;
 
-use crate::cluster::Program;
+use crate::cluster::{Program, flag_of};
 use crate::system::usage::usage;
 
 pub fn plant(plan: &mut Plan, id: &str) -> anyhow::Result<Planting> {
@@ -38,7 +38,7 @@ pub fn remove_planted(plan: &mut Plan) -> Option<String> {
 /// Whether a binary accepts the flag that planted the plan's bug, as a wrapper of the embedded store does.
 #[doc(hidden)]
 pub fn accepts_planting_flag(plan: &Plan, program: &Program) -> bool {
-    let Some(PlantedBy::Flag { flag }) = plan.planted.as_ref().map(|planted| &planted.by) else {
+    let Some(flag) = plan.planted.as_ref().and_then(flag_of) else {
         return false;
     };
     program.arguments.flag_set().is_some_and(|flags| {

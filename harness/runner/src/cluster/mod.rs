@@ -88,7 +88,7 @@ pub use self::listeners::{Listener, TlsIdentity};
 pub use self::logs::LogTail;
 pub use self::member::Life;
 use self::member::{Control, Lineage, Member};
-pub(crate) use self::processes::ShutdownHang;
+pub(crate) use self::processes::{ShutdownHang, flag_of};
 pub use self::reach::ReachProbe;
 pub(crate) use self::recording::{RecordedProcess, Recordings};
 pub(crate) use self::restore::RestoreOptions;

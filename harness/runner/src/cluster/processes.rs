@@ -41,7 +41,7 @@ const FORCE_NEW_CLUSTER: &str = "--force-new-cluster";
 #[error("{0}")]
 pub(crate) struct ShutdownHang(String);
 
-pub(super) fn flag_of(planted: &Planted) -> Option<&str> {
+pub(crate) fn flag_of(planted: &Planted) -> Option<&str> {
     match &planted.by {
         PlantedBy::Flag { flag } => Some(flag),
         PlantedBy::Skip { .. } => None,
