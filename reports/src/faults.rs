@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use checker::history::{FaultAction, FaultPhase, FaultRecord};
 use checker::run::Run;
-use scenarios::plan::{Act, Action, Arm, Binding, Edge, Place, Plan, about};
+use scenarios::plan::{Act, Action, Arm, Edge, Place, Plan, about};
 
 /// The action name that is recorded for a skipped fault, such as a fault on watches when clients have none open.
 pub const NO_EFFECT: &str = FaultAction::NoEffect.name();
@@ -141,7 +141,7 @@ pub(crate) fn describe_triggers(plan: &Plan, spans: &mut [FaultSpan<'_>]) {
         .filter(|span| span.kind() == Some(FaultAction::Hit))
     {
         span.trigger = match plan.steps.get(span.step).map(|step| &step.action) {
-            Some(Action::Arm(arm)) => Some(describe_trigger(plan, arm)),
+            Some(Action::Arm(arm)) => Some(describe_trigger(span, arm)),
             Some(Action::Gofail { failpoint, .. }) => {
                 Some(format!("reached failpoint {failpoint}"))
             }
@@ -152,14 +152,35 @@ pub(crate) fn describe_triggers(plan: &Plan, spans: &mut [FaultSpan<'_>]) {
     }
 }
 
-/// Where an armed fault fires, such as `in backend.defragdb`.
-pub(crate) fn describe_place(plan: &Plan, arm: &Arm) -> String {
-    let (preposition, place) = place_with_preposition(plan, arm);
+/// The stages of the `arm` steps that have a record of this action, and the failpoints of those that have no other location.
+pub(crate) fn locations(plan: &Plan, spans: &[FaultSpan<'_>], action: &str) -> BTreeSet<String> {
+    let spans = spans.iter().filter(|span| span.action == action);
+    let names = spans.filter_map(|span| match &plan.steps.get(span.step)?.action {
+        Action::Arm(arm) if arm.at.is_none() => arm.point.clone(),
+        Action::Arm(arm) => Some(arm.stage()?.name.to_owned()),
+        _ => None,
+    });
+    names.collect()
+}
+
+/// Where an armed fault fired in `hit`, such as `in backend.defragdb`.
+pub(crate) fn describe_place(hit: &FaultSpan<'_>, arm: &Arm) -> String {
+    let (preposition, place) = place_with_preposition(hit, arm);
     format!("{preposition} {place}")
 }
 
-fn place_with_preposition(plan: &Plan, arm: &Arm) -> (&'static str, String) {
-    let is_failpoint = matches!(arm.binding(&plan.store), Ok(Binding::Point(_)));
+/// Whether a hit was at the fault's failpoint. The tracer's records go on to name a thread, or the end of a hold.
+fn is_at_failpoint(hit: &FaultSpan<'_>, arm: &Arm) -> bool {
+    let prefix = format!("{}: hit ", arm.fault);
+    let mut numbers = hit
+        .details
+        .iter()
+        .filter_map(|detail| detail.strip_prefix(&prefix));
+    arm.point.is_some() && numbers.any(|number| number.parse::<u64>().is_ok())
+}
+
+fn place_with_preposition(hit: &FaultSpan<'_>, arm: &Arm) -> (&'static str, String) {
+    let is_failpoint = is_at_failpoint(hit, arm);
     let (preposition, place) = match arm.at.as_ref().filter(|_| !is_failpoint) {
         Some(
             Place::Symbol {
@@ -190,8 +211,8 @@ fn place_with_preposition(plan: &Plan, arm: &Arm) -> (&'static str, String) {
     (preposition, place + &String::from_iter(caller))
 }
 
-fn describe_trigger(plan: &Plan, arm: &Arm) -> String {
-    let (preposition, place) = place_with_preposition(plan, arm);
+fn describe_trigger(hit: &FaultSpan<'_>, arm: &Arm) -> String {
+    let (preposition, place) = place_with_preposition(hit, arm);
     match &arm.act {
         Act::Kill => format!("killed {preposition} {place}"),
         Act::Hold { .. } => format!("held {preposition} {place}"),

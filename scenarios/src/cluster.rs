@@ -272,7 +272,7 @@ pub(crate) fn read(mut f: Fields<'_, '_>, overrides: &Overrides) -> ClusterPlan 
     let (heartbeat_ms, election_ms) = timing(&mut f);
     let plan = ClusterPlan {
         members: overrides.members.unwrap_or(members),
-        tls: f.boolean("tls", false),
+        tls: tls(&mut f),
         peer_proxies: f.boolean("peer_proxies", false),
         client_proxies: f.boolean("client_proxies", false),
         network: f
@@ -307,6 +307,25 @@ pub(crate) fn read(mut f: Fields<'_, '_>, overrides: &Overrides) -> ClusterPlan 
     };
     f.finish();
     plan
+}
+
+/// Reads `tls`, which is a boolean or an array of booleans to choose from.
+fn tls(f: &mut Fields<'_, '_>) -> bool {
+    let Some(field) = f.take("tls") else {
+        return false;
+    };
+    if field.value.get_ref().as_array().is_none() {
+        return field.boolean().unwrap_or_default();
+    }
+    let elements = field.elements("true or false");
+    if elements.is_empty() {
+        field.problem("the array is empty; list at least one choice");
+        return false;
+    }
+    let choices: Vec<_> = elements.iter().map(Field::boolean).collect();
+    let has_tls = f.draft.pick(&choices).unwrap_or_default();
+    f.note("tls", &has_tls.to_string());
+    has_tls
 }
 
 fn listeners_of(field: &Field<'_>) -> Vec<ListenerKind> {

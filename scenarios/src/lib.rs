@@ -113,7 +113,7 @@ pub mod format {}
 pub use avoid::Trigger;
 pub use clients::{client_scenarios, parse_action};
 #[doc(hidden)]
-pub use compose::{CRASH_STATES, Composed, Row, compose_with, rows};
+pub use compose::{CRASH_STATES, Composed, Row, combination, compose_with, rows};
 pub use compose::{compose, with_function_kill};
 #[doc(hidden)]
 pub use consent::is_release;

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::LazyLock;
 
 use crate::clients::{self, client_scenarios};
+use crate::combination::Combination;
 use crate::error::Error;
 use crate::names::{did_you_mean, nearest};
 use crate::scenario::Scenario;
@@ -182,7 +183,7 @@ pub fn large_scenarios() -> &'static [Scenario] {
     &LIBRARY[library().len()..]
 }
 
-/// Loads a built-in scenario by name, or a file if the argument contains `/` or ends in `.toml`.
+/// Loads a built-in scenario or a combination of nemeses and a workload by name, or a file if the argument contains `/` or ends in `.toml`.
 /// Fails with [`Error::UnknownScenario`], [`Error::Read`] or [`Error::File`].
 pub fn find(name_or_path: &str) -> Result<Scenario, Error> {
     if name_or_path.contains('/') || name_or_path.ends_with(".toml") {
@@ -202,6 +203,13 @@ pub fn find(name_or_path: &str) -> Result<Scenario, Error> {
     let mut own_files = names().into_iter().zip(files());
     if let Some((_, (file, text))) = own_files.find(|(name, _)| *name == name_or_path) {
         return Scenario::built_in(file, text);
+    }
+    if let Some(combination) = Combination::parse(name_or_path) {
+        let combination = combination.map_err(|why| Error::UnknownScenario {
+            name: name_or_path.into(),
+            hint: format!(": {why}."),
+        })?;
+        return combination.scenario();
     }
     let built_in = || LIBRARY.iter().chain(client_scenarios());
     let known: Vec<_> = built_in().map(|s| s.name.as_str()).collect();

@@ -26,7 +26,7 @@
 //!    runs and of the next one, fetched by `apt-get` into a directory of its own and unpacked
 //!    there. Nothing is installed on the machine, and its own package lists are not touched.
 //! 4. **etcd's Go module**, built locally if Go is installed: every release since 3.5.0, optionally with the race
-//!    detector (`3.7.4+race`) or with coverage (`3.7.4+cover`).
+//!    detector (`3.7.4+race`), with coverage (`3.7.4+cover`) or with failpoints (`3.7.4+gofail`).
 //!
 //! A source that is known not to have a version is skipped, and a process does not retry an unreachable server.
 //! Whatever its source, a binary must report the requested version.
@@ -73,9 +73,7 @@ pub use self::names::{Wanted, exact_spec, parse_version, releases};
 pub use self::own_hash::own_sha256;
 #[doc(hidden)]
 pub use self::probe::version_of;
-pub use self::probe::{
-    counts_failpoint, has_gofail, is_wrapper, output_of, release_among, sha256_of,
-};
+pub use self::probe::{has_gofail, is_wrapper, output_of, release_among, sha256_of};
 pub use self::store::{Resolved, Store};
 
 /// The environment variable that overrides the base URL of release archives.
@@ -142,7 +140,10 @@ impl Source {
     /// Returns the reason if this source is known not to provide `version`. Does not use the network.
     fn unavailable_reason(self, version: &Version, options: &Options) -> Option<String> {
         if self != Self::Module && !version.build.is_empty() {
-            return Some("+race and +cover builds come only from etcd's Go module".to_owned());
+            return Some(format!(
+                "+{} builds come only from etcd's Go module",
+                version.build
+            ));
         }
         match self {
             Self::Archive => archive::unreachable_reason(&options.base_url),

@@ -139,7 +139,7 @@ fn parse_build(build: &str) -> Result<BuildMetadata, String> {
     read.ok_or_else(|| {
         format!(
             "`+{build}` is not a build variant of etcd: the variants are +{}",
-            BUILDS.join(" and +")
+            BUILDS.join(", +")
         )
     })
 }
@@ -153,7 +153,7 @@ pub(crate) fn plain(version: &Version) -> Version {
 }
 
 /// The build variants, written as semver build metadata: `3.7.4+race`.
-pub(crate) const BUILDS: [&str; 2] = ["race", "cover"];
+pub(crate) const BUILDS: [&str; 3] = ["race", "cover", "gofail"];
 
 #[cfg(test)]
 mod tests {
@@ -204,8 +204,8 @@ mod tests {
         for (name, refusal) in [
             ("3", "three numbers"),
             ("newest", "three numbers"),
-            ("3.7.4+debug", "+race and +cover"),
-            ("3.7+debug", "+race and +cover"),
+            ("3.7.4+debug", "+race, +cover, +gofail"),
+            ("3.7+debug", "+race, +cover, +gofail"),
             ("3.99", "3.4, 3.5, 3.6, 3.7"),
             ("3.3", "etcd 3.3 is too old"),
         ] {

@@ -114,17 +114,6 @@ pub fn has_gofail(path: &Path) -> Result<bool, InstallError> {
     Ok(memchr::memmem::find(&binary, VARIABLE).is_some())
 }
 
-/// Whether a gofail build has this failpoint, and serves its number of hits. gofail before 0.2 does not.
-#[doc(hidden)]
-pub fn counts_failpoint(path: &Path, name: &str) -> Result<bool, InstallError> {
-    let binary = fs::read(path).io_context("read", path)?;
-    let has = |text: &str| memchr::memmem::find(&binary, text.as_bytes()).is_some();
-    Ok(has(name)
-        && has("go.etcd.io/gofail\tv")
-        && !has("go.etcd.io/gofail\tv0.1.")
-        && !has("go.etcd.io/gofail\tv0.0."))
-}
-
 /// Whether an executable only starts etcd. A binary of etcd has the name of its main function, even if it is stripped.
 #[doc(hidden)]
 pub fn is_wrapper(path: &Path) -> Result<bool, InstallError> {

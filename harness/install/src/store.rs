@@ -135,7 +135,7 @@ mod tests {
             ("etcd", "no version"),
             ("etcd@3.5", "three numbers"),
             ("etcd@", "three numbers"),
-            ("etcd@3.7.4+fast", "+race and +cover"),
+            ("etcd@3.7.4+fast", "+race, +cover, +gofail"),
             ("consul@1.2.3", "`consul` is not a store"),
             ("3.5.2", "`etcd@3.5.2`"),
             ("kine", "neither"),

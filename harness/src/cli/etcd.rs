@@ -11,14 +11,14 @@ use crate::cli::conclusion::Conclusion;
 pub(super) const EXAMPLES: &str = "\
 Examples:
   gauntlet etcd install 3.5.1 3.6 v3.7.4
-  gauntlet etcd install 3.7.4+race 3.7.4+cover
+  gauntlet etcd install 3.7.4+race 3.7.4+cover 3.7.5+gofail
   gauntlet etcd install 3.7.4 --from module
   gauntlet etcd path 3.5.1
   GAUNTLET_ETCD_BASE_URL=http://127.0.0.1:8000 gauntlet etcd install 3.5.9
 
 3.6 means the newest patch of that branch. +race builds with Go's race detector; a data race violates \
 process-stays-up. +cover writes coverage data to members/*/coverage in the run directory, for `go tool \
-covdata`.";
+covdata`. +gofail enables etcd's failpoints, as its own robustness tests do.";
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {

@@ -1,19 +1,33 @@
 //! `gauntlet list`.
 
+use std::sync::LazyLock;
+
 use clap::Args as ClapArgs;
 use reports::wrap_words;
 use runner::system::console::outln;
 use runner::system::usage::usage;
 use scenarios::Scenario;
 use scenarios::bugs::{self, Bug, Severity};
+use scenarios::combination::{Combination, nemeses, workloads};
 use serde_json::{Value, json};
 
+use super::combination::{CombinationArgs, crashes_at_stages};
 use crate::cli::conclusion::Conclusion;
 
 #[derive(Debug, ClapArgs)]
+#[command(
+    mut_arg("nemesis", |arg| arg.help("Print the scenario file of these nemeses, such as pause,defrag")
+        .conflicts_with_all(["name", "bugs", "nemeses", "schema"])),
+    mut_arg("workload", |arg| arg.help("The workload of that file [default: kv]").requires("nemesis"))
+)]
 pub(super) struct Args {
     /// Print this scenario's file, which can be saved and edited; or describe the known bug with this ID.
     name: Option<String>,
+    #[command(flatten)]
+    combination: CombinationArgs,
+    /// List only the nemeses and workloads.
+    #[arg(long, conflicts_with_all = ["name", "bugs", "schema"])]
+    nemeses: bool,
     /// List the known bugs, most severe first, with the affected releases, the scenarios that reproduce them, and whether
     /// `run --bug` can plant them.
     #[arg(long)]
@@ -21,7 +35,7 @@ pub(super) struct Args {
     /// Print the JSON Schema of a kind of file, for completion and descriptions in editors.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["name", "bugs"])]
     schema: Option<SchemaKind>,
-    /// Print one JSON object per scenario or bug.
+    /// Print one JSON object per scenario, bug, nemesis or workload.
     #[arg(long)]
     json: bool,
 }
@@ -51,7 +65,14 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         }
         return Ok(Conclusion::DONE);
     }
-    let named = args.name.as_deref().map(super::scenario).transpose()?;
+    let combinations = args.combination.overlapping();
+    if combinations.len() > 1 {
+        return Err(usage(
+            "a scenario file has one workload; pass one to --workload",
+        ));
+    }
+    let name = args.name.as_ref().or(combinations.first());
+    let named = name.map(|name| super::scenario(name)).transpose()?;
     match named {
         Some(scenario) if args.json => {
             let mut object = scenario_json(&scenario);
@@ -59,12 +80,17 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
             outln!("{object}");
         }
         Some(scenario) => scenario.text.lines().for_each(|line| outln!("{line}")),
+        None if args.nemeses => list_nemeses_and_workloads(args.json),
         None if args.bugs && args.json => bugs::record()
             .iter()
             .for_each(|bug| outln!("{}", bug_json(bug))),
         None if args.bugs => list_bugs(),
         None if args.json => built_in().for_each(|scenario| outln!("{}", scenario_json(scenario))),
-        None => list_scenarios(),
+        None => {
+            list_scenarios();
+            outln!();
+            list_nemeses_and_workloads(false);
+        }
     }
     Ok(Conclusion::DONE)
 }
@@ -92,8 +118,16 @@ fn named_bug(args: &Args) -> anyhow::Result<Option<&'static Bug>> {
 }
 
 fn built_in() -> impl Iterator<Item = &'static Scenario> {
+    static CRASHES: LazyLock<Vec<Scenario>> = LazyLock::new(|| {
+        let combinations = crashes_at_stages();
+        combinations
+            .iter()
+            .flat_map(Combination::scenario)
+            .collect()
+    });
     scenarios::library()
         .iter()
+        .chain(CRASHES.iter())
         .chain(scenarios::large_scenarios())
         .chain(scenarios::client_scenarios())
 }
@@ -144,6 +178,33 @@ fn list_scenarios() {
             ids => format!(" [{}]", ids.join(", ")),
         };
         outln!("{:width$}  {}{ids}", scenario.name, scenario.title);
+    }
+}
+
+/// The names are indented, so that the lines of `gauntlet list` that begin with a name remain those of scenarios.
+fn list_nemeses_and_workloads(as_json: bool) {
+    let nemeses = nemeses().iter();
+    let nemeses: Vec<_> = nemeses
+        .map(|nemesis| (nemesis.name, nemesis.about))
+        .collect();
+    let workloads = workloads().iter();
+    let workloads: Vec<_> = workloads
+        .map(|workload| (workload.name.as_str(), workload.about.as_str()))
+        .collect();
+    for (kind, heading, rows) in [
+        ("nemesis", "Nemeses, for --nemesis:", nemeses),
+        ("workload", "\nWorkloads, for --workload:", workloads),
+    ] {
+        if !as_json {
+            heading.split('\n').for_each(|line| outln!("{line}"));
+        }
+        for (name, about) in rows {
+            if as_json {
+                outln!("{}", json!({"kind": kind, "name": name, "title": about}));
+            } else {
+                outln!("  {name:14}  {about}");
+            }
+        }
     }
 }
 

@@ -5,6 +5,7 @@ mod bisect;
 mod check;
 mod check_file;
 mod ci;
+mod combination;
 mod conclusion;
 mod connection;
 mod coverage;

@@ -26,6 +26,7 @@ use serde_json::Value;
 use tokio::sync::watch;
 
 use super::KnownBugs;
+use super::combination::CombinationArgs;
 use super::connection::ConnectionArgs;
 use crate::cli::conclusion::{Conclusion, Coverage};
 
@@ -33,6 +34,7 @@ pub(super) const EXAMPLES: &str = "\
 Examples:
   gauntlet run steady
   gauntlet run partitions --store etcd@3.5 --for 1m
+  gauntlet run --nemesis pause,defrag --workload leases --store etcd@3.7.5
   gauntlet run defrag-crash --bug 14685
   gauntlet run defrag-crash --store etcd@3.5.1
   gauntlet run defrag-crash auth-member-add --store etcd@3.5.16 --runs 20 --expect holds
@@ -54,8 +56,10 @@ deterministic, so the interleaving may differ between runs of the same plan.";
     .conflicts_with_all(["store", "members", "etcd_args", "releases", "tls", "bug", "keep_data", "jobs", "dry_run"])))]
 pub(super) struct Args {
     /// Scenarios by name (see `gauntlet list`), or paths of scenario files.
-    #[arg(required = true)]
+    #[arg(required_unless_present = "nemesis", conflicts_with_all = ["nemesis", "workload"])]
     scenarios: Vec<String>,
+    #[command(flatten)]
+    combination: CombinationArgs,
     /// The store: embedded, etcd@VERSION (installed on first use; etcd@3.5 is the newest patch of that branch), a
     /// binary's path, 'cmd:COMMAND' or cmd-file:FILE (docs/stores.md).
     #[arg(long, default_value = EMBEDDED)]
@@ -217,7 +221,8 @@ struct Next {
 pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let began = SystemTime::now();
     args.known.read()?;
-    let scenarios = super::scenarios(&args.scenarios)?;
+    let names = args.scenario_names();
+    let scenarios = super::scenarios(&names)?;
     let first = args.seed.unwrap_or_else(random_seed);
     let overrides = args.overrides();
     for scenario in &scenarios {
@@ -249,7 +254,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let make = |next: &mut Next| {
         let (scenario, seed) = (&scenarios[next.scenario], first.wrapping_add(next.number));
         let cell = Cell::new(scenario, &subject, seed, &out_dir);
-        let ready = args.prepare(cell, &args.scenarios[next.scenario])?;
+        let ready = args.prepare(cell, &names[next.scenario])?;
         next.held = Some(signals::held());
         let label = match args.all_runs() {
             1 => String::new(),
@@ -321,7 +326,7 @@ fn dry_run(
     seed: u64,
 ) -> anyhow::Result<Conclusion> {
     let mut planned = 0;
-    for (scenario, argument) in scenarios.iter().zip(&args.scenarios) {
+    for (scenario, argument) in scenarios.iter().zip(&args.scenario_names()) {
         let ready = args.prepare(Cell::new(scenario, subject, seed, Path::new(".")), argument)?;
         if !ready.missing.is_empty() {
             errln!(
@@ -409,8 +414,12 @@ impl Args {
         )
     }
 
+    fn scenario_names(&self) -> Vec<String> {
+        [self.scenarios.clone(), self.combination.overlapping()].concat()
+    }
+
     fn all_runs(&self) -> u64 {
-        self.runs * self.scenarios.len() as u64
+        self.runs * self.scenario_names().len() as u64
     }
 
     fn overrides(&self) -> Overrides {

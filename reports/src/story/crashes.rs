@@ -10,7 +10,7 @@ use checker::history::{
     Request,
 };
 use checker::run::{Class, Op};
-use scenarios::plan::{Action, Arm, StagedOperation};
+use scenarios::plan::{Action, Arm, Stage, StagedOperation};
 use serde::{Deserialize, Serialize};
 
 use super::Story;
@@ -91,10 +91,12 @@ impl Operation {
         })
     }
 
-    fn of_stage(operation: StagedOperation) -> Self {
-        match operation {
-            StagedOperation::Defragment => Self::Defragment,
-            StagedOperation::MemberAdd => Self::MemberAdd,
+    /// `None` if the stage's phrase names its operation.
+    fn of_stage(stage: &Stage) -> Option<Self> {
+        match stage.operation {
+            StagedOperation::Defragment => Some(Self::Defragment),
+            StagedOperation::MemberAdd => Some(Self::MemberAdd),
+            _ => None,
         }
     }
 }
@@ -139,10 +141,10 @@ impl<'r, 'a> Locator<'r, 'a> {
 
     /// `None` if the event is not a crash that the plan caused.
     pub(super) fn locate(&self, exit: &ProcessEvent) -> Option<Crash> {
-        let arm = self.fatal_arm(exit);
+        let hit = self.fatal_hit(exit);
         // A request can fail before the exit is recorded, but not before the harness has decided to kill.
         let (kind, decided) = match exit.excuse() {
-            Some(_) if arm.is_some() => (CrashKind::Kill, None),
+            Some(_) if hit.is_some() => (CrashKind::Kill, None),
             Some(cause) => match (cause.how, cause.by.as_str()) {
                 (How::Killed, "kill") => (CrashKind::Kill, Some(cause.at)),
                 (How::Killed, "power_loss") => (CrashKind::PowerLoss, Some(cause.at)),
@@ -159,26 +161,31 @@ impl<'r, 'a> Locator<'r, 'a> {
         };
         let mut landings = self.in_requests(exit, decided);
         landings.extend(self.in_additions(decided.unwrap_or(exit.at)));
-        if let Some(stage) = arm.and_then(Arm::stage) {
+        let stage = hit.and_then(|(_, arm)| arm.stage());
+        if let Some(stage) = stage {
             // A stage's function may also run outside its operation.
             for landing in &mut landings {
-                if landing.is_during && landing.operation == Operation::of_stage(stage.operation) {
+                if landing.is_during && Some(landing.operation) == Operation::of_stage(stage) {
                     landing.stage = Some(stage.name.to_owned());
                 }
             }
         }
         let rank = |landing: &Landing| (landing.stage.is_some(), landing.is_during, landing.from);
+        let place = match stage.filter(|stage| Operation::of_stage(stage).is_none()) {
+            Some(stage) => Some(stage.phrase.to_owned()),
+            None => hit.map(|(span, arm)| describe_place(span, arm)),
+        };
         Some(Crash {
             member: exit.member.clone(),
             at: exit.at,
             kind,
-            place: arm.map(|arm| describe_place(self.recorded.report.plan, arm)),
+            place,
             landing: landings.into_iter().max_by_key(rank),
         })
     }
 
-    /// The armed fault that killed a process. Several steps may arm the same name, so the nearest hit decides.
-    fn fatal_arm(&self, exit: &ProcessEvent) -> Option<&'a Arm> {
+    /// The hit that killed a process, and its fault. Several steps may arm the same name, so the nearest hit decides.
+    fn fatal_hit(&self, exit: &ProcessEvent) -> Option<(&'r FaultSpan<'a>, &'a Arm)> {
         let cause = exit.excuse().filter(|cause| cause.how == How::Killed)?;
         let steps = &self.recorded.report.plan.steps;
         let hits = self
@@ -189,13 +196,10 @@ impl<'r, 'a> Locator<'r, 'a> {
                 span.kind() == Some(FaultAction::Hit) && span.targets.contains(&exit.member)
             })
             .filter_map(|span| match &steps.get(span.step)?.action {
-                Action::Arm(arm) if arm.act.kills() && arm.fault == cause.by => {
-                    Some((span.from, arm))
-                }
+                Action::Arm(arm) if arm.act.kills() && arm.fault == cause.by => Some((span, arm)),
                 _ => None,
             });
-        let (_, arm) = hits.min_by_key(|(at, _)| at.abs_diff(exit.at))?;
-        Some(arm)
+        hits.min_by_key(|(span, _)| span.from.abs_diff(exit.at))
     }
 
     /// The requests that an exit interrupted, and a defragmentation that the same process had just finished.

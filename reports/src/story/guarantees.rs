@@ -3,6 +3,7 @@
 //! The headline tells the one violation that best points to the cause, which is often a diverged member. Its clients
 //! usually saw a history that is not linearizable too, and that counterexample gets a proof of its own.
 
+use checker::history::FaultAction;
 use checker::history::words::verb;
 use checker::judge::DefectiveMember;
 use checker::verdict::{CheckReport, Finding, FindingKind, Guarantee, Judgement, Verdict};
@@ -12,6 +13,7 @@ use super::{
     Blame, Crash, DatabaseEvidence, FailedStep, Proof, Story, crashes, failed_steps, proof,
     sentence,
 };
+use crate::faults::locations;
 use crate::grouped;
 use crate::recorded::Recorded;
 
@@ -49,6 +51,12 @@ pub struct Guarantees {
     pub crashes: Vec<Crash>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub failed_steps: Vec<FailedStep>,
+    /// The stages at which an armed fault fired, and the failpoints of faults that have no other location.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub reached: Vec<String>,
+    /// The stages and such failpoints at which a fault was armed, and never fired.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub missed: Vec<String>,
 }
 
 impl Guarantees {
@@ -82,6 +90,11 @@ impl Guarantees {
         let judgement = recorded.report.judgement;
         let mut guarantees = Self::of(judgement);
         guarantees.crashes = crashes::Locator::new(recorded).crashes();
+        let plan = recorded.report.plan;
+        let reached = locations(plan, &recorded.faults, FaultAction::Hit.name());
+        let armed = locations(plan, &recorded.faults, "arm");
+        guarantees.missed = armed.difference(&reached).cloned().collect();
+        guarantees.reached = reached.into_iter().collect();
         guarantees.failed_steps = failed_steps::of(&recorded.run.recorded.faults.list);
         if guarantees.proved != Guarantee::Linearizable.name()
             && let Some(finding) = smallest_counterexample(judgement)

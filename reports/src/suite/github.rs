@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 use checker::history::words::count;
 
 use super::rows::{self, Row};
-use super::{Cell, Outcome, Run, Suite};
+use super::{Cell, Outcome, Run, Suite, grid};
 use crate::Part;
 
 /// The maximum size of a step summary in bytes, with a safety margin.
@@ -27,6 +27,9 @@ pub fn summary(suite: &Suite) -> String {
     let _ = writeln!(text, "{about}. {coverage} {}\n", rows::others(suite));
     for problem in suite.all_problems().iter().take(LISTED_MAX) {
         let _ = writeln!(text, "**{}**\n", escape(&problem.message));
+    }
+    for unreached in grid::grids(suite).filter_map(|grid| grid.describe_unreached()) {
+        let _ = writeln!(text, "{}\n", escape(&unreached));
     }
     for (title, dir) in suite.findings().take(LISTED_MAX) {
         let _ = writeln!(text, "### New finding of the hunt: {}\n", escape(title));

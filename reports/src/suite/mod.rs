@@ -4,6 +4,7 @@
 
 pub mod comparison;
 pub mod github;
+mod grid;
 pub(crate) mod junit;
 mod log;
 pub(crate) mod page;
@@ -18,6 +19,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Bug, Guarantees, Story};
 
+#[doc(hidden)]
+pub use grid::grid_text;
 pub use junit::{FILE as JUNIT_FILE, junit};
 pub use page::html;
 #[doc(hidden)]
@@ -167,7 +170,8 @@ pub struct Run {
     /// The command that reruns the scenario. `None` if running the plan needs the user's explicit consent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
-    /// The run's summary, if it has a new violation, is kept for a known bug, or passed with an allowed exit.
+    /// The run's summary, if it has a new violation, is kept for a known bug, passed with an allowed exit, or is the first of
+    /// its nemesis and workload to reach or miss a stage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub story: Option<Story>,
     /// The run directory relative to `results.json`, if the result is unexpected or the run is the suite's first

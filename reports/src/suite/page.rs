@@ -1,9 +1,9 @@
-//! Renders a suite's `index.html`: unexpected results first, then a table of scenarios by store.
+//! Renders a suite's `index.html`: unexpected results first, then the grid of nemeses, and a table of the other scenarios by store.
 
 use maud::{Markup, html};
 
 use super::rows::{self, Row};
-use super::{Cell, Outcome, Suite};
+use super::{Cell, Outcome, Suite, grid};
 use crate::document::{self, Document, report};
 use crate::page::describe;
 
@@ -17,7 +17,12 @@ pub(crate) const SCRIPT: &str = concat!("\"use strict\";\n", include_str!("../..
 pub fn html(suite: &Suite) -> String {
     let (mark, surprises, runs) = rows::headline(suite);
     let is_odd = suite.exit != 0;
-    let rows = rows::rows(suite);
+    let mut rows = rows::rows(suite);
+    rows.retain(|row| {
+        let mut cells = row.cells.iter().flatten();
+        cells.all(|cell| grid::combination_of(cell).is_none())
+    });
+    let grids: Vec<_> = grid::grids(suite).collect();
     let document = Document {
         title: &format!("{mark} {surprises}{runs} · gauntlet"),
         build: &suite.build,
@@ -39,7 +44,8 @@ pub fn html(suite: &Suite) -> String {
             (known_bugs(suite))
             @for exit in rows::allowed_exits(suite) { p.note { "Allowed exit in " (exit) } }
             (not_covered(suite))
-            (table(suite, &rows))
+            @for grid in &grids { (grid.html()) }
+            @if grids.is_empty() || !rows.is_empty() { (table(suite, &rows)) }
             @if suite.cells.iter().any(|cell| !cell.not_checked().is_empty()) {
                 p.small { "* Partly checked: see “Not covered” above the table." }
             }
@@ -160,7 +166,7 @@ fn line(suite: &Suite, row: &Row<'_>) -> Markup {
         tr {
             th { (row.scenario) span { (row.title) } }
             @for (cell, store) in row.cells.iter().zip(&suite.stores) {
-                td { @if let Some(cell) = cell { (mark(cell, &store.name)) } }
+                td { @if let Some(cell) = cell { (mark(cell, &store.name, cell.outcome.mark())) } }
             }
             td.of-bug {
                 @for (place, bug) in row.bugs().into_iter().enumerate() {
@@ -176,22 +182,29 @@ fn line(suite: &Suite, row: &Row<'_>) -> Markup {
     }
 }
 
-fn mark(cell: &Cell, store: &str) -> Markup {
+/// A result in a table, which reads `mark` and links to its run if that was kept.
+pub(super) fn mark(cell: &Cell, store: &str, mark: &str) -> Markup {
     let outcome = cell.outcome;
     let class = match outcome {
         _ if outcome.is_surprise() => "run surprising",
         Outcome::Known => "run known",
+        Outcome::Undecided => "run inconclusive",
         _ => "run",
     };
     let often = cell.how_often();
     let mut label = format!("{} on {store} {}{often}", cell.scenario, outcome.words());
-    let mut mark = outcome.mark().to_owned();
+    if outcome == Outcome::Known {
+        let bugs: Vec<_> = cell.bugs.iter().map(|bug| bug.name.as_str()).collect();
+        label += &format!(": {}", bugs.join(", "));
+    }
+    let mut mark = mark.to_owned();
     let not_checked = Vec::from_iter(cell.not_checked());
     if !not_checked.is_empty() {
         label += &format!(". Not checked: {}", not_checked.join("; "));
         mark.push('*');
     }
-    let dir = cell.deciding().and_then(|run| run.dir.as_deref());
+    let mut alike = cell.runs.iter().filter(|run| run.outcome == outcome);
+    let dir = alike.find_map(|run| run.dir.as_deref());
     html! {
         @match dir {
             Some(dir) => { a class=(class) href=(report(dir)) title=(label) aria-label=(label) { (mark) } }

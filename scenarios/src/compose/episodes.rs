@@ -1,28 +1,22 @@
-//! Turns the table of actions into *episodes*: a step, together with those that prepare and undo it.
+//! The table of faults. Each row is an *episode*: a step, together with those that prepare and undo it.
 //!
-//! An action needs no entry here. By default it runs once, and is followed by the action that its row names as undoing it.
+//! The rows are in `faults.toml`. An action needs none. By default it runs once, and is followed by the action that undoes it.
 
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use serde::Deserialize;
+use toml::{Table, Value, toml};
+
+use super::merge;
+use crate::plan::{STAGES, Stage, StagedOperation};
 use crate::steps::{ACTIONS, About};
 
-/// Steps are inline tables without their braces. `TARGET` stands for a leader or a follower, and `AWAY` for a name that only
-/// this episode binds.
-#[derive(Debug)]
-pub(super) struct Episode {
-    pub(super) name: &'static str,
-    pub(super) placement: Placement,
-    pub(super) open: Vec<String>,
-    /// If the cluster serves between `open` and these steps, other episodes may run there.
-    pub(super) close: Vec<String>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Placement {
-    /// It takes milliseconds, and repeats throughout the scenario.
-    Repeated,
-    Once,
-    /// No later step could rely on the members.
-    Last,
-}
+/// A long fault outlasts two election timeouts, and the leases, tokens and retained log of `workloads.toml`.
+const LONG_DURATION: &str = "4..5 s";
+const BRIEF_DURATION: &str = "50..800 ms";
+/// The delay before a step that sets none.
+const STEP_DELAY: &str = "5..60 ms";
 
 /// Actions that get no episode of their own. They need a specific binary, breakpoint, file or expectation, test a user's
 /// clients, or are part of another episode.
@@ -31,254 +25,283 @@ const LEFT_OUT: &str = "arm disarm release gofail delay_threads swap downgrade d
     request expect token_lifetime survey clients_pause clients_resume sleep heal wait_caught_up revoke_permission \
     alarm_clear auth_enable flap_connections lose_response compact_past_watches blackhole_member expire_leases expire_tokens";
 
-const STOP: &str = "do = 'kill', target = TARGET, as = AWAY";
-const RESTART: &str = "do = 'restart', target = AWAY";
-const BACKUP: &str = "do = 'backup', target = TARGET";
-const REMOVE: &str = "do = 'member_remove', target = AWAY";
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct Episode {
+    pub(super) name: String,
+    /// The nemesis to which it belongs, if any. The first row of a nemesis describes it in `about`.
+    pub(super) nemesis: Option<String>,
+    pub(super) about: String,
+    /// A nemesis runs the episode briefly for each entry, which is a role or a list of roles to choose from.
+    pub(super) brief: Vec<Value>,
+    /// How often it does so, if more than once.
+    pub(super) times: Option<usize>,
+    /// The same for long faults. An episode that has only these is never part of a comparison.
+    pub(super) long: Vec<Value>,
+    /// The duration of a brief fault, if it is not the usual one.
+    duration: Option<String>,
+    pub(super) placement: Placement,
+    /// The share of random scenarios that have it, if it is not the usual one for its placement.
+    pub(super) probability: Option<f64>,
+    /// The fewest members that it needs.
+    pub(super) members: usize,
+    /// The fields that it adds to the scenario.
+    pub(super) fields: Table,
+    /// If set, the episode arms a fault at the stages of this operation, and its steps follow from `act`.
+    stages: Option<StagedOperation>,
+    act: StageAct,
+    /// Whether it runs for each of the build's failpoints that is not a stage.
+    pub(super) per_failpoint: bool,
+    open: Vec<Table>,
+    /// If the cluster serves between `open` and these steps, other episodes may run there.
+    close: Vec<Table>,
+}
 
-type Steps = &'static [&'static str];
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Placement {
+    /// It takes milliseconds, and repeats throughout the scenario.
+    Repeated,
+    #[default]
+    Once,
+    /// No later step could rely on the members.
+    Last,
+    /// It opens before all other episodes, and closes after them.
+    Around,
+}
 
-/// Names, placements, and the steps that open and close an episode. A name that is not an action's adds an episode.
-const EPISODES: &[(&str, Placement, Steps, Steps)] = {
-    use Placement::{Last, Once, Repeated};
-    &[
-        (
-            "defragment",
-            Repeated,
-            &["do = 'defragment', target = TARGET"],
-            &[],
-        ),
-        (
-            "snapshot",
-            Repeated,
-            &["do = 'snapshot', target = TARGET"],
-            &[],
-        ),
-        (
-            "inspect",
-            Repeated,
-            &["do = 'inspect', target = TARGET"],
-            &[],
-        ),
-        (
-            "compact",
-            Repeated,
-            // A compaction fails if nothing was written yet.
-            &[
-                "do = 'puts', count = 2, prefix = 'k/'",
-                "do = 'compact', after = '0..10 ms', behind = '0..1'",
-            ],
-            &[],
-        ),
-        (
-            "puts",
-            Repeated,
-            &["do = 'puts', count = 4, prefix = 'k/'"],
-            &[],
-        ),
-        (
-            "lease_churn",
-            Repeated,
-            &["do = 'lease_churn', count = 1, prefix = 'k/'"],
-            &[],
-        ),
-        ("accounts", Once, &["do = 'accounts', count = 2"], &[]),
-        (
-            "grant_permission",
-            Repeated,
-            &["do = 'grant_permission', user = 'bob', prefix = 'more/'"],
-            &["do = 'revoke_permission', user = 'bob', prefix = 'more/'"],
-        ),
-        (
-            "move_leader",
-            Repeated,
-            &["do = 'move_leader', target = 'follower'"],
-            &["do = 'wait_caught_up', target = 'all'"],
-        ),
-        (
-            "slow_handover",
-            Repeated,
-            &[
-                "do = 'slow_link', target = 'follower', as = AWAY, delay = '10..30 ms'",
-                "do = 'move_leader', target = AWAY",
-            ],
-            &[
-                "do = 'heal_network', after = '100 ms', target = AWAY",
-                "do = 'wait_caught_up', target = 'all'",
-            ],
-        ),
-        (
-            "alarm_raise",
-            Once,
-            &[
-                "do = 'alarm_raise', target = 'm1'",
-                "do = 'alarm_clear', target = 'm1'",
-            ],
-            &[],
-        ),
-        (
-            "auth_disable",
-            Once,
-            &["do = 'auth_disable'", "do = 'auth_enable'"],
-            &[],
-        ),
-        ("fill_log", Once, &["do = 'fill_log', megabytes = 2"], &[]),
-        (
-            "pause",
-            Once,
-            &[
-                "do = 'pause', target = TARGET, as = AWAY",
-                "do = 'resume', after = '50..800 ms', target = AWAY",
-            ],
-            &[],
-        ),
-        (
-            "cut",
-            Once,
-            &["do = 'cut', target = TARGET, as = AWAY, how = ['reset', 'blackhole', 'lossy']"],
-            &["do = 'heal_network', after = '50..800 ms', target = AWAY"],
-        ),
-        (
-            "slow_link",
-            Once,
-            &["do = 'slow_link', target = TARGET, as = AWAY, delay = '10..60 ms'"],
-            &["do = 'heal_network', after = '200..400 ms', target = AWAY"],
-        ),
-        (
-            "fall_behind",
-            Once,
-            &[
-                "do = 'cut', target = 'follower', as = AWAY",
-                "do = 'puts', count = 60, prefix = 'k/'",
-            ],
-            &["do = 'heal_network', target = AWAY"],
-        ),
-        (
-            "member_add",
-            Once,
-            &["do = 'member_add', as = AWAY"],
-            &[REMOVE],
-        ),
-        (
-            "member_promote",
-            Once,
-            &["do = 'member_add', learner = true, as = AWAY"],
-            &["do = 'member_promote', target = AWAY", REMOVE],
-        ),
-        (
-            "member_remove",
-            Last,
-            &["do = 'member_remove', target = TARGET, as = AWAY", RESTART],
-            &[],
-        ),
-        (
-            "force_new_cluster",
-            Last,
-            &[
-                "do = 'move_leader', target = 'follower'",
-                "do = 'clients_pause'",
-                "do = 'force_new_cluster', after = '0..1200 ms', target = 'leader'",
-                "do = 'clients_resume'",
-            ],
-            &[],
-        ),
-        (
-            "remove_files",
-            Last,
-            &[
-                STOP,
-                "do = 'damage_files', target = AWAY, paths = ['*', 'db', 'wal'], how = 'remove'",
-                RESTART,
-            ],
-            &[],
-        ),
-        (
-            "damage_wal",
-            Last,
-            &[
-                STOP,
-                "do = 'damage_files', target = AWAY, paths = '*.wal', files = 'last', how = ['truncate', 'flip', 'zero'], at = '0..99'",
-                RESTART,
-            ],
-            &[],
-        ),
-        (
-            "damage_database",
-            Last,
-            &[
-                STOP,
-                "do = 'damage_files', target = AWAY, paths = 'db', how = ['truncate', 'flip', 'zero'], at = '0..99'",
-                RESTART,
-            ],
-            &[],
-        ),
-        (
-            "roll_back",
-            Last,
-            &[
-                "do = 'copy_files', target = 'all'",
-                STOP,
-                "do = 'roll_back', target = AWAY",
-                RESTART,
-            ],
-            &[],
-        ),
-        (
-            "restore_backup",
-            Last,
-            &[
-                BACKUP,
-                "do = 'kill', target = 'all'",
-                "do = 'restore_backup', target = 'all'",
-                "do = 'restart', target = 'all'",
-            ],
-            &[],
-        ),
-        (
-            "restore_one_member",
-            Last,
-            &[
-                BACKUP,
-                STOP,
-                "do = 'restore_backup', target = AWAY",
-                RESTART,
-            ],
-            &[],
-        ),
-    ]
-};
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum StageAct {
+    #[default]
+    Kill,
+    Hold,
+    /// The other threads run on for a few commits, and the member is then killed.
+    HoldAndKill,
+}
 
-pub(super) fn all() -> impl Iterator<Item = Episode> {
-    let to_vec = |steps: Steps| steps.iter().map(|step| (*step).to_owned()).collect();
-    let listed = EPISODES
-        .iter()
-        .map(move |(name, placement, open, close)| Episode {
-            name,
-            placement: *placement,
-            open: to_vec(open),
-            close: to_vec(close),
+/// How a member is made to reach the stages of an operation.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Provocation {
+    members: usize,
+    fields: Table,
+    /// The steps before the fault is armed.
+    prepare: Vec<Table>,
+    provoke: Vec<Table>,
+    /// The steps after the fault has been undone.
+    finish: Vec<Table>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct FaultFile {
+    fault: Vec<Episode>,
+    operation: BTreeMap<StagedOperation, Provocation>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Length {
+    Brief,
+    Long,
+}
+
+/// One use of an episode.
+#[derive(Clone, Debug)]
+pub(super) struct Occurrence {
+    pub(super) episode: &'static Episode,
+    /// The victim's role, or a list of roles to choose from.
+    pub(super) role: Value,
+    pub(super) length: Length,
+    /// The stages at which the fault is armed. Several take turns by seed.
+    pub(super) stages: Vec<&'static Stage>,
+    pub(super) failpoint: Option<String>,
+}
+
+/// Every episode, in the order of the table.
+pub(super) fn all() -> &'static [Episode] {
+    static EPISODES: LazyLock<Vec<Episode>> = LazyLock::new(|| {
+        let file: FaultFile = toml::from_str(include_str!("faults.toml"))
+            .unwrap_or_else(|error| panic!("faults.toml: {error}"));
+        let mut episodes = file.fault;
+        for episode in &mut episodes {
+            if let Some(operation) = episode.stages {
+                let provocation = file.operation.get(&operation);
+                episode.add_stage_steps(provocation.cloned().unwrap_or_default());
+            }
+        }
+        let others = ACTIONS.iter().filter(|action| {
+            action.after.is_none()
+                && LEFT_OUT.split_whitespace().all(|name| name != action.name)
+                && episodes.iter().all(|episode| episode.name != action.name)
         });
-    let others = ACTIONS.iter().filter(|action| {
-        action.after.is_none()
-            && LEFT_OUT.split_whitespace().all(|name| name != action.name)
-            && EPISODES.iter().all(|(name, ..)| *name != action.name)
+        let others: Vec<_> = others.map(default_episode).collect();
+        episodes.extend(others);
+        episodes
     });
-    listed.chain(others.map(default_episode))
+    &EPISODES
 }
 
 fn default_episode(action: &'static About) -> Episode {
-    let step = format!("do = '{}'", action.name);
-    let file = format!("name = 's'\ntitle = 'S'\nstep = [{{ {step} }}]");
-    let needs_target = crate::Scenario::built_in("s.toml", &file).is_err();
-    let undo = |until| format!("do = '{until}', target = AWAY");
+    let name = action.name;
+    let file = format!("name = 's'\ntitle = 'S'\nstep = [{{ do = '{name}' }}]");
+    let mut step = toml! { do = name };
+    if crate::Scenario::built_in("s.toml", &file).is_err() {
+        step.insert("target".into(), "$target".into());
+    }
+    let undo = |until: &str| toml! { do = until target = "$target" };
     Episode {
-        name: action.name,
-        placement: Placement::Once,
-        open: vec![if needs_target {
-            format!("{step}, target = TARGET, as = AWAY")
-        } else {
-            step
-        }],
+        name: name.into(),
+        open: vec![step],
         close: action.until.map(undo).into_iter().collect(),
+        ..Episode::default()
+    }
+}
+
+impl Episode {
+    fn add_stage_steps(&mut self, provocation: Provocation) {
+        let mut arm = toml! { do = "arm" target = "$target" fault = "$fault" stage = "$stage" };
+        let restart = toml! { do = "restart" target = "$target" };
+        let (act, undo) = match self.act {
+            StageAct::Kill => (toml! { act = "kill" }, vec![restart]),
+            StageAct::Hold => (
+                toml! { act = "hold" for = "$duration" },
+                vec![toml! { do = "disarm" after = "$duration" fault = "$fault" }],
+            ),
+            StageAct::HoldAndKill => (
+                toml! { act = "hold" for = "2 s" },
+                vec![
+                    toml! { do = "kill" after = "250..400 ms" target = "$target" },
+                    restart,
+                ],
+            ),
+        };
+        arm.extend(act);
+        if self.act != StageAct::Kill {
+            // A held thread keeps its processor, and a garbage collection would wait for it.
+            let environment = toml! { cluster = { env = ["GOMAXPROCS=8", "GOGC=off"] } };
+            merge(&mut self.fields, environment);
+        }
+        let wait = toml! { do = "sleep" when = { hit = "$fault", within = "15 s" } };
+        self.open = [
+            provocation.prepare,
+            vec![arm],
+            provocation.provoke,
+            vec![wait],
+        ]
+        .concat();
+        self.close = [undo, provocation.finish].concat();
+        self.members = self.members.max(provocation.members);
+        merge(&mut self.fields, provocation.fields);
+    }
+
+    /// The stages at which it can arm its fault.
+    pub(super) fn stages(&self) -> impl Iterator<Item = &'static Stage> {
+        STAGES
+            .iter()
+            .filter(|stage| Some(stage.operation) == self.stages)
+    }
+
+    pub(super) fn has_stages(&self) -> bool {
+        self.stages.is_some()
+    }
+
+    /// Whether it kills a member at exactly a stage.
+    pub(super) fn kills_at_stages(&self) -> bool {
+        self.has_stages() && self.act == StageAct::Kill
+    }
+
+    pub(super) fn is_only_long(&self) -> bool {
+        self.brief.is_empty() && !self.long.is_empty()
+    }
+
+    /// Whether its fault lasts until a later step ends it.
+    pub(super) fn lasts(&self) -> bool {
+        !self.close.is_empty()
+    }
+
+    pub(super) fn has_target(&self) -> bool {
+        self.open[0].contains_key("target")
+    }
+
+    /// Whether a nemesis only ever aims it at the leader.
+    pub(super) fn is_for_leader(&self) -> bool {
+        let mut roles = self.brief.iter().chain(&self.long);
+        roles.all(|role| role.as_str() == Some("leader"))
+    }
+
+    pub(super) fn adds_member(&self) -> bool {
+        self.open
+            .iter()
+            .any(|step| step["do"].as_str() == Some("member_add"))
+    }
+}
+
+impl Occurrence {
+    /// The episode at all its stages, if it has any.
+    pub(super) fn new(episode: &'static Episode, role: Value, length: Length) -> Self {
+        Self {
+            episode,
+            role,
+            length,
+            stages: episode.stages().collect(),
+            failpoint: None,
+        }
+    }
+
+    /// The steps that open the episode, and those that close it.
+    pub(super) fn steps(&self) -> [Vec<Table>; 2] {
+        let victim = self.victim();
+        let mut is_chosen = false;
+        [&self.episode.open, &self.episode.close].map(|steps| {
+            let mut expanded = Vec::new();
+            for step in steps {
+                let mut step = step.clone();
+                let has_victim = |field| step.get(field).and_then(Value::as_str) == Some("$target");
+                is_chosen |= has_victim("as");
+                if !is_chosen && has_victim("target") {
+                    step.insert("target".into(), self.role_at_stages());
+                    step.insert("as".into(), victim.as_str().into());
+                    is_chosen = true;
+                }
+                step.entry("after").or_insert(STEP_DELAY.into());
+                step.iter_mut().for_each(|(_, value)| self.fill(value));
+                expanded.push(step);
+            }
+            expanded
+        })
+    }
+
+    fn victim(&self) -> String {
+        format!("{}-victim", self.episode.name)
+    }
+
+    /// The role of the member that reaches the first stage.
+    fn role_at_stages(&self) -> Value {
+        match self.stages.first() {
+            Some(stage) if stage.target != "random" => stage.target.into(),
+            _ => self.role.clone(),
+        }
+    }
+
+    /// Replaces the placeholders in a field of a step.
+    fn fill(&self, value: &mut Value) {
+        let episode = self.episode;
+        let text = match value {
+            Value::Table(table) => return table.iter_mut().for_each(|(_, value)| self.fill(value)),
+            Value::String(text) => text.as_str(),
+            _ => return,
+        };
+        let stages: Vec<_> = self.stages.iter().map(|stage| stage.name).collect();
+        *value = match (text, &stages[..]) {
+            ("$stage" | "$fault", [stage]) => (*stage).into(),
+            ("$stage", _) => stages.into(),
+            ("$fault", _) => episode.name.as_str().into(),
+            ("$failpoint", _) => self.failpoint.as_deref().unwrap_or_default().into(),
+            ("$new", _) => format!("{}-new", episode.name).into(),
+            ("$duration", _) if self.length == Length::Long => LONG_DURATION.into(),
+            ("$duration", _) => episode.duration.as_deref().unwrap_or(BRIEF_DURATION).into(),
+            _ => text.replace("$target", &self.victim()).into(),
+        };
     }
 }

@@ -6,16 +6,20 @@
 //!
 //! A scenario has one member unless a row asks for more. Short steps repeat throughout, up to two faults run once, and
 //! a restore or damaged files come last. The triggers of unfixed bugs are left out. So are the faults for clients, and
-//! steps that need a particular binary, breakpoint or expectation.
+//! steps that need a particular binary or expectation.
+//!
+//! A [`combination`] takes its faults from the same table, by name instead of at random.
 
+pub mod combination;
 mod episodes;
 mod rows;
+mod schedule;
 #[cfg(test)]
 mod tests;
 
 use toml::{Table, Value};
 
-use self::episodes::{Episode, Placement};
+use self::episodes::{Episode, Length, Occurrence, Placement};
 use self::rows::{COMMON_FIELDS, Content, is_for_readers, possible_weights};
 pub use self::rows::{Row, rows};
 use crate::check::cluster_fit;
@@ -37,8 +41,8 @@ pub const CRASH_STATES: &str = "
 const REPETITIONS: usize = 33;
 /// The most episodes that run once.
 const SINGLE_EPISODES_MAX: usize = 2;
-/// The delay before a step that sets none.
-const STEP_DELAY: &str = "5..60 ms";
+/// One in this many of a hunt's scenarios has long faults.
+const LONG_ONE_IN: u64 = 4;
 /// Every scenario has puts, so that there is something to check.
 const PUT_WEIGHT_MIN: i64 = 48;
 
@@ -82,16 +86,19 @@ pub struct Composed {
     pub rows: Vec<&'static str>,
 }
 
-/// Generates the text of a scenario file.
+/// Generates the text of a scenario file. Its faults may last for seconds.
 pub fn compose(seed: u64) -> String {
     let name = format!("composed-{seed}");
-    compose_with(&name, seed, "", |row| row.probability)
-        .scenario
-        .text
+    let length = match Stream::new(seed, "compose/length").below(LONG_ONE_IN) {
+        0 => Length::Long,
+        _ => Length::Brief,
+    };
+    let composed = extend(Draft::new(&name, "", length), seed, |row| row.probability);
+    composed.scenario.text
 }
 
 /// Generates a scenario that has the TOML `fields`, and each row with its `probability`. A row that contradicts the
-/// others is omitted.
+/// others is omitted. All faults are brief.
 ///
 /// # Panics
 ///
@@ -102,8 +109,11 @@ pub fn compose_with(
     fields: &str,
     probability: impl Fn(&Row) -> f64,
 ) -> Composed {
+    extend(Draft::new(name, fields, Length::Brief), seed, probability)
+}
+
+fn extend(mut draft: Draft, seed: u64, probability: impl Fn(&Row) -> f64) -> Composed {
     let mut stream = Stream::new(seed, "compose");
-    let mut draft = Draft::new(name, fields);
     let mut chosen: Vec<_> = rows()
         .iter()
         .filter(|row| stream.chance(probability(row)))
@@ -134,12 +144,13 @@ struct Draft {
     /// The caller's fields, which override those of rows.
     own_fields: Table,
     weights: Vec<(Operation, i64)>,
-    /// Each with the role that is its target.
-    episodes: Vec<(&'static Episode, &'static str)>,
+    episodes: Vec<Occurrence>,
+    /// The length of the episodes that run once.
+    length: Length,
 }
 
 impl Draft {
-    fn new(name: &str, own_fields: &str) -> Self {
+    fn new(name: &str, own_fields: &str, length: Length) -> Self {
         let mut fields = parse(COMMON_FIELDS);
         fields.insert("name".into(), name.into());
         fields.insert("title".into(), TITLE.into());
@@ -149,6 +160,7 @@ impl Draft {
             own_fields: parse(own_fields),
             weights: vec![(Operation::Put, PUT_WEIGHT_MIN)],
             episodes: Vec::new(),
+            length,
         }
     }
 
@@ -169,12 +181,19 @@ impl Draft {
                     Placement::Repeated => usize::MAX,
                     Placement::Once => SINGLE_EPISODES_MAX,
                     Placement::Last => 1,
+                    Placement::Around => 0,
                 };
                 if !self.suits(episode) || self.placed(episode.placement).count() == limit {
                     return None;
                 }
-                let target = ["leader", "follower"][stream.below(2) as usize];
-                draft.episodes.push((episode, target));
+                let role = ["leader", "follower"][stream.below(2) as usize];
+                let mut occurrence = Occurrence::new(episode, role.into(), self.length);
+                if episode.has_stages() {
+                    let stage = stream.below(occurrence.stages.len() as u64) as usize;
+                    occurrence.stages = vec![occurrence.stages[stage]];
+                }
+                merge(&mut draft.fields, episode.fields.clone());
+                draft.episodes.push(occurrence);
             }
         }
         validate(&draft.text()).map(|_| draft)
@@ -182,15 +201,10 @@ impl Draft {
 
     /// Excludes the episodes that would be valid, but waste the scenario's time.
     fn suits(&self, episode: &Episode) -> bool {
-        match episode.name {
-            // Without auth, members hash passwords at etcd's default cost.
-            "accounts" => self.fields.contains_key("auth"),
-            // Its puts need a quorum.
-            "fall_behind" => self.has_spare_member(),
-            // A new member would get the dense traffic of a single one.
-            "member_add" | "member_promote" => self.members() > 1,
-            _ => true,
-        }
+        // Without auth, members hash passwords at etcd's default cost.
+        let lacks_auth = episode.name == "accounts" && !self.fields.contains_key("auth");
+        let is_too_long = episode.is_only_long() && self.length == Length::Brief;
+        self.members() >= episode.members && !lacks_auth && !is_too_long
     }
 
     fn members(&self) -> usize {
@@ -201,9 +215,9 @@ impl Draft {
         self.members() >= 3
     }
 
-    fn placed(&self, placement: Placement) -> impl Iterator<Item = (&Episode, &str)> {
-        let episodes = self.episodes.iter().copied();
-        episodes.filter(move |(episode, _)| episode.placement == placement)
+    fn placed(&self, placement: Placement) -> impl Iterator<Item = &Occurrence> {
+        let episodes = self.episodes.iter();
+        episodes.filter(move |occurrence| occurrence.episode.placement == placement)
     }
 
     fn text(&self) -> String {
@@ -235,67 +249,51 @@ impl Draft {
     }
 
     /// The repeated episodes run before, between and after the others.
-    fn steps(&self) -> Vec<Value> {
+    fn steps(&self) -> Vec<Table> {
         let gaps = self.placed(Placement::Once).count() + 1;
         let repeated = self.repeat(REPETITIONS / self.members() / gaps, |_| true);
+        let heal = toml::toml! { do = "heal" };
         let mut steps = Vec::new();
-        for (episode, target) in self.placed(Placement::Once) {
+        for occurrence in self.placed(Placement::Once) {
+            let episode = occurrence.episode;
+            let [open, close] = occurrence.steps();
             steps.extend(repeated.clone());
-            steps.extend(episode.expand(&episode.open, target));
-            if self.has_spare_member() && target == "follower" && !episode.close.is_empty() {
+            steps.extend(open);
+            let spares_leader = occurrence.role.as_str() == Some("follower")
+                && !episode.has_stages()
+                && !episode.is_only_long();
+            if self.has_spare_member() && spares_leader && episode.lasts() {
                 // A step with a target might choose the member that is away.
-                let is_untargeted = |other: &Episode| !other.open[0].contains("target");
-                steps.extend(self.repeat(1, is_untargeted));
+                steps.extend(self.repeat(1, |other| !other.has_target()));
             }
-            steps.extend(episode.expand(&episode.close, target));
-            steps.push(parse_step("do = 'heal'"));
+            steps.extend(close);
+            steps.push(heal.clone());
         }
         steps.extend(repeated);
-        for (episode, target) in self.placed(Placement::Last) {
-            steps.extend(episode.expand(&episode.open, target));
+        for occurrence in self.placed(Placement::Last) {
+            steps.extend(occurrence.steps().concat());
         }
-        steps.push(parse_step("do = 'heal'"));
+        steps.push(heal);
         steps
     }
 
     /// A step that repeats the wanted episodes, about `total` times in all and each at least once.
-    fn repeat(&self, total: usize, is_wanted: fn(&Episode) -> bool) -> Option<Value> {
+    fn repeat(&self, total: usize, is_wanted: fn(&Episode) -> bool) -> Option<Table> {
         let mut steps = Vec::new();
         let mut episodes = 0;
-        for (episode, target) in self.placed(Placement::Repeated) {
-            if is_wanted(episode) {
-                steps.extend(episode.expand(&episode.open, target));
-                steps.extend(episode.expand(&episode.close, target));
+        for occurrence in self.placed(Placement::Repeated) {
+            if is_wanted(occurrence.episode) {
+                steps.extend(occurrence.steps().concat());
                 episodes += 1;
             }
         }
         let times = total.checked_div(episodes)?.max(1) as i64;
-        Some(toml::toml! { repeat = times steps = steps }.into())
-    }
-}
-
-impl Episode {
-    fn expand(&self, steps: &[String], target: &str) -> Vec<Value> {
-        let expand = |step: &String| {
-            let step = step
-                .replace("TARGET", &format!("'{target}'"))
-                .replace("AWAY", &format!("'target-of-{}'", self.name));
-            if step.contains("after =") {
-                parse_step(&step)
-            } else {
-                parse_step(&format!("{step}, after = '{STEP_DELAY}'"))
-            }
-        };
-        steps.iter().map(expand).collect()
+        Some(toml::toml! { repeat = times steps = steps })
     }
 }
 
 fn parse(fields: &str) -> Table {
     toml::from_str(fields).unwrap_or_else(|error| panic!("{error}"))
-}
-
-fn parse_step(fields: &str) -> Value {
-    parse(&format!("step = {{ {fields} }}"))["step"].clone()
 }
 
 /// Adds fields to a table. Arrays of flags, variables and watchers are extended, and other values replaced.
@@ -304,7 +302,10 @@ fn merge(table: &mut Table, fields: Table) {
         let is_list = ["flags", "env", "watchers"].contains(&name.as_str());
         match (table.get_mut(&name), value) {
             (Some(Value::Table(inner)), Value::Table(fields)) => merge(inner, fields),
-            (Some(Value::Array(list)), Value::Array(more)) if is_list => list.extend(more),
+            (Some(Value::Array(list)), Value::Array(mut more)) if is_list => {
+                more.retain(|element| !list.contains(element));
+                list.extend(more);
+            }
             (_, value) => {
                 table.insert(name, value);
             }

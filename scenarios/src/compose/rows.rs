@@ -21,7 +21,7 @@ pub(super) enum Content {
     /// TOML to merge into the file.
     Fields(String),
     Operation(Operation),
-    Episode(Episode),
+    Episode(&'static Episode),
 }
 
 /// The fields of every scenario: one member, whose clients meet on a few keys.
@@ -131,9 +131,6 @@ const TRIGGERS_OF_OPEN_BUGS: [Operation; 3] = [
     Operation::LeaseKeepAliveRevoked,
 ];
 
-/// After these faults, a member shows what it has kept or received.
-const COMMON_FAULTS: [&str; 2] = ["kill", "fall_behind"];
-
 /// A comparison has time for a few dozen scenarios, in which most sets of three cheap rows should meet.
 const CHEAP_ROW_PROBABILITY: f64 = 0.5;
 
@@ -163,15 +160,17 @@ pub fn rows() -> &'static [Row] {
             probability: CHEAP_ROW_PROBABILITY,
             content: Content::Operation(*operation),
         });
-        let steps = episodes::all().map(|episode| Row {
+        // The others depend on the store.
+        let episodes = episodes::all()
+            .iter()
+            .filter(|episode| episode.placement != Placement::Around && !episode.per_failpoint);
+        let steps = episodes.map(|episode| Row {
             name: format!("step:{}", episode.name),
-            probability: match episode.placement {
+            probability: episode.probability.unwrap_or(match episode.placement {
                 Placement::Repeated => CHEAP_ROW_PROBABILITY,
-                Placement::Once if episode.name == "accounts" => CHEAP_ROW_PROBABILITY,
-                Placement::Once if COMMON_FAULTS.contains(&episode.name) => 0.3,
-                Placement::Once => 0.05,
-                Placement::Last => 0.01,
-            },
+                Placement::Once if !episode.has_stages() => 0.05,
+                Placement::Once | Placement::Last | Placement::Around => 0.01,
+            }),
             content: Content::Episode(episode),
         });
         sizes

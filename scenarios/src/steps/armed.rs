@@ -8,6 +8,7 @@ use super::stages::Stage;
 use crate::draw::{HOUR, MS, Unit};
 use crate::field::Field;
 use crate::fields::Fields;
+use crate::names::nearest;
 use crate::stores::pin::{StoreKind, StorePin};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -129,10 +130,28 @@ impl Arm {
         matches!(self.act, Act::Kill | Act::Hold { .. } | Act::Report)
     }
 
-    /// Selects the injection mechanism for this store.
+    /// Selects the injection mechanism for this store, and assumes that a store with failpoints has this fault's.
     pub fn binding(&self, store: &StorePin) -> Result<Binding<'_>, String> {
+        let failpoints = if store.points {
+            self.point.as_slice()
+        } else {
+            &[]
+        };
+        self.binding_among(store, failpoints)
+    }
+
+    /// Selects the injection mechanism for a binary that has these failpoints.
+    #[doc(hidden)]
+    pub fn binding_among(
+        &self,
+        store: &StorePin,
+        failpoints: &[String],
+    ) -> Result<Binding<'_>, String> {
         let fault = &self.fault;
-        if let (Some(point), true) = (&self.point, store.points && self.fits_points()) {
+        if let Some(point) = &self.point
+            && self.fits_points()
+            && failpoints.contains(point)
+        {
             return Ok(Binding::Point(point));
         }
         match &self.at {
@@ -143,11 +162,19 @@ impl Arm {
                 ))
             }
             Some(place) => Ok(Binding::Place(place)),
-            None => Err(format!(
-                "{fault:?} is at the failpoint {}, but {} has no failpoints",
-                self.point.as_deref().unwrap_or_default(),
-                store.spec
-            )),
+            None => {
+                let point = self.point.as_deref().unwrap_or_default();
+                let lack = if failpoints.is_empty() {
+                    "has no failpoints".to_owned()
+                } else {
+                    let known: Vec<_> = failpoints.iter().map(String::as_str).collect();
+                    format!("does not have it{}", nearest(point, &known))
+                };
+                Err(format!(
+                    "{fault:?} is at the failpoint {point}, but {} {lack}",
+                    store.spec
+                ))
+            }
         }
     }
 }

@@ -4,6 +4,7 @@
 //! calls its main function builds the same server, with the dependency versions that etcd specifies.
 
 mod coverage;
+mod gofail;
 
 use std::fs;
 use std::io::ErrorKind;
@@ -49,11 +50,18 @@ pub(crate) fn fetch(
         fs::write(&path, text).io_context("write", path)
     };
     let release = format!("v{}", names::plain(version));
-    let module = format!("module gauntlet/etcd\n\n{GO_LINE}\n\nrequire {MODULE} {release}\n");
+    let mut module = format!("module gauntlet/etcd\n\n{GO_LINE}\n\nrequire {MODULE} {release}\n");
+    let has_gofail = version.build.as_str() == "gofail";
+    if has_gofail {
+        module += gofail::REQUIREMENT;
+    }
     write("go.mod", &module)?;
     write("main.go", include_str!("main.go"))?;
     if version.build.as_str() == "cover" {
         write("coverage.go", include_str!("coverage.go"))?;
+    }
+    if has_gofail {
+        gofail::enable(version, &dir)?;
     }
     let temporary = dir.join("tmp");
     fs::create_dir(&temporary).io_context("create", &temporary)?;

@@ -1,5 +1,6 @@
 //! Runs scenarios against stores in parallel, and passes each outcome to the caller as soon as its run finishes.
 
+mod combinations;
 pub mod coverage;
 pub mod exit_code;
 pub mod journal;
@@ -23,6 +24,7 @@ use checker::judge::Shown;
 use checker::verdict::{Exit, Guarantee, Judgement, Verdict};
 use reports::Story;
 use scenarios::bugs::{self, Bug, Planting};
+use scenarios::combination::Combination;
 use scenarios::plan::{Action, Expectation, ExpectedVerdict, Plan};
 use scenarios::stores::{Feature, Without};
 use scenarios::{Comparison, Overrides, Scenario};
@@ -85,6 +87,13 @@ impl<'a> Cell<'a> {
 
     /// Generates the plan. Installs the releases that its steps swap members to, which may take minutes.
     pub fn prepare(&self) -> anyhow::Result<PreparedRun> {
+        match Combination::of(self.scenario) {
+            Some(combination) => self.prepare_combination(&combination),
+            None => self.prepare_scenario(),
+        }
+    }
+
+    fn prepare_scenario(&self) -> anyhow::Result<PreparedRun> {
         let mut plan = self.plan()?;
         let errors = crate::nemesis::check_calls(&plan).errors;
         if !errors.is_empty() {
@@ -269,7 +278,7 @@ impl PreparedRun {
         let launcher = launcher();
         let mut missing = subject::fit_topology(&mut plan, &program);
         if missing.is_empty() {
-            missing = capabilities::missing(&plan, &launcher);
+            missing = capabilities::missing_with(&plan, Some(&program.binary), &launcher);
         }
         if has_local_members(&program) {
             missing.extend(footprint::shortages(&plan, out));

@@ -7,6 +7,7 @@ use std::time::SystemTime;
 use failpoints::symbol::{Function, SymbolError, Symbols};
 use scenarios::plan::{Action, Arm, Binding, Edge, Place, Plan};
 
+use super::bind;
 use super::delays::find_sites;
 
 /// Maximum number of cached binaries. Each uses as much memory as the file's size.
@@ -70,7 +71,13 @@ pub fn check_faults(plan: &Plan, binary: &Path) -> Result<(), Unfit> {
         match &step.action {
             Action::Arm(arm) if arm.kill_stage().is_some() => {}
             Action::Arm(arm) => {
-                check_fault(plan, arm, binary).map_err(Unfit::Store)?;
+                check_fault(plan, arm, binary).map_err(|why| match arm.stage() {
+                    Some(stage) => Unfit::Store(format!(
+                        "the store has neither a failpoint nor a function for the stage {}: {why}",
+                        stage.name
+                    )),
+                    None => Unfit::Store(why),
+                })?;
                 check_end(plan, arm, binary).map_err(|why| Unfit::Step(index, why))?;
             }
             Action::DelayThreads(delays) => {
@@ -86,7 +93,7 @@ pub fn check_faults(plan: &Plan, binary: &Path) -> Result<(), Unfit> {
                     .map_err(|error| Unfit::Step(index, format!("tool: {error}")))?;
             }
             Action::Release { fault } => {
-                let at_point = |arm: &Arm| match arm.binding(&plan.store) {
+                let at_point = |arm: &Arm| match bind(arm, &plan.store, binary) {
                     Ok(Binding::Point(point)) => Some(point.to_owned()),
                     _ => None,
                 };
@@ -108,7 +115,7 @@ fn check_end(plan: &Plan, arm: &Arm, binary: &Path) -> Result<(), String> {
     let Ok(Binding::Place(Place::Symbol {
         symbol,
         edge: Edge::Return,
-    })) = arm.binding(&plan.store)
+    })) = bind(arm, &plan.store, binary)
     else {
         return Ok(());
     };
@@ -137,7 +144,7 @@ fn check_end(plan: &Plan, arm: &Arm, binary: &Path) -> Result<(), String> {
 }
 
 fn check_fault(plan: &Plan, arm: &Arm, binary: &Path) -> Result<(), String> {
-    let has_functions = match arm.binding(&plan.store)? {
+    let has_functions = match bind(arm, &plan.store, binary)? {
         Binding::Place(Place::Symbol { .. }) => true,
         Binding::Place(Place::Syscall { .. }) => arm.called_from.is_some(),
         Binding::Point(_) => false,

@@ -7,6 +7,7 @@
 //! A `cmd-file:` store file can add [services] and move the members to [other machines](remote); see [`environment`].
 
 mod alone;
+mod binding;
 mod client_links;
 mod damage;
 mod data_size;
@@ -72,6 +73,7 @@ use scenarios::plan::{ClusterPlan, Network, Planted, StorePin};
 use tokio::sync::{Mutex, watch};
 
 pub(crate) use self::alone::{ETCD_TIMING, LoneMember, LoneSetup};
+pub(crate) use self::binding::{bind, failpoints_of, read_failpoints};
 pub(crate) use self::client_links::ClientLinkFault;
 pub(crate) use self::database::has_valid_checksum;
 pub(crate) use self::delays::DelayedProcess;
@@ -94,6 +96,7 @@ pub(crate) use self::recording::{RecordedProcess, Recordings};
 pub(crate) use self::restore::RestoreOptions;
 pub(crate) use self::retention::compact_logs;
 pub(crate) use self::settings::CONFIG_FILE;
+pub(crate) use self::stages::can_arm_stage;
 pub(crate) use self::starved::Waits;
 pub(crate) use self::template::{ETCD_FLAGS, member_placeholders};
 pub use self::template::{Program, Template, TemplateError};

@@ -129,7 +129,7 @@ impl Cluster {
         let recording = self.prepare_recording(name, member).await;
         let mut pending = std::mem::take(&mut member.armed_at_start);
         pending.retain(PendingArm::is_wanted);
-        self.preset_points(&pending, &mut spec.envs)?;
+        self.preset_points(&pending, &member.program.binary, &mut spec.envs)?;
         let is_paused = !pending.is_empty()
             || recording.is_some()
             || inner.tracing.reach.is_some()
@@ -214,8 +214,8 @@ impl Cluster {
             copy_files.await;
         });
         if is_paused {
-            self.arm_and_resume(name, pending, inner.tracing.let_start(&handle, &binary))
-                .await;
+            let resume = inner.tracing.let_start(&handle, &binary);
+            self.arm_and_resume(name, pending, &binary, resume).await;
         }
         launch.succeed();
         Ok(())

@@ -1,48 +1,52 @@
-//! Chooses how a member is killed at a named stage of an operation.
+//! Decides whether a fault at a named stage can be armed in a binary, on this machine.
 //!
-//! Such a kill needs nothing of the store or the machine. It uses the stage's failpoint or function if it can, and
-//! otherwise comes while the operation is in flight. The plan does not record the choice, so it can be run anywhere.
+//! The plan has both the stage's failpoint and its function, so it can be run anywhere.
 
 use std::path::Path;
 
-use scenarios::plan::{Arm, StoreKind};
+use scenarios::plan::{Arm, Binding, StoreKind, StorePin};
 
-use super::{Cluster, Options, functions};
+use super::{Cluster, bind, functions};
 use crate::system::capability::Capability;
 
 impl Cluster {
-    /// Reduces a staged kill to the location that can be armed in this member. `None` if neither can.
-    pub(crate) async fn locate_stage(&self, name: &str, arm: &Arm) -> anyhow::Result<Option<Arm>> {
+    /// Whether a fault at a stage can be armed in this member's current process, or else in its next one.
+    pub(crate) async fn can_arm_stage(&self, name: &str, arm: &Arm) -> anyhow::Result<bool> {
         if self.is_remote() {
-            return Ok(None);
+            return Ok(false);
         }
         let options = self.options().clone();
-        let binary = self.of(name, |member| member.program.binary.clone()).await;
-        let binary = binary.unwrap_or_else(|| options.program.binary.clone());
+        let binary = self.of(name, |member| {
+            let running = member.running.as_ref();
+            match running.filter(|running| running.ended().is_none()) {
+                Some(running) => running.binary.clone(),
+                None => member.program.binary.clone(),
+            }
+        });
+        let binary = binary.await.unwrap_or(options.program.binary);
         let arm = arm.clone();
-        tokio::task::spawn_blocking(move || locate(arm, &options, &binary)).await?
+        let decide = move || can_arm_stage(&arm, &options.store, &binary, &options.launcher);
+        Ok(tokio::task::spawn_blocking(decide).await?)
     }
 
     /// Whether members are etcd on this machine, perhaps behind a wrapper.
     pub(crate) fn runs_local_etcd(&self) -> bool {
-        !self.is_remote() && is_etcd(self.options())
+        !self.is_remote() && is_etcd(&self.options().store)
     }
 }
 
-fn is_etcd(options: &Options) -> bool {
-    options.store.kind == StoreKind::Etcd || !options.store.wrapped_etcd.is_empty()
+fn is_etcd(store: &StorePin) -> bool {
+    store.kind == StoreKind::Etcd || !store.wrapped_etcd.is_empty()
 }
 
-fn locate(arm: Arm, options: &Options, binary: &Path) -> anyhow::Result<Option<Arm>> {
-    let store = &options.store;
-    if let Some(point) = &arm.point
-        && store.points
-        && (store.kind == StoreKind::Embedded || install::counts_failpoint(binary, point)?)
-    {
-        return Ok(Some(Arm { at: None, ..arm }));
+pub(crate) fn can_arm_stage(arm: &Arm, store: &StorePin, binary: &Path, launcher: &Path) -> bool {
+    match bind(arm, store, binary) {
+        Ok(Binding::Point(_)) => true,
+        Ok(Binding::Place(_)) => {
+            is_etcd(store)
+                && functions::find_functions(arm, binary).is_ok()
+                && Capability::Symbols.probe_once(launcher).is_ok()
+        }
+        Err(_) => false,
     }
-    let can_trace = is_etcd(options)
-        && functions::find_functions(&arm, binary).is_ok()
-        && Capability::Symbols.probe_once(&options.launcher).is_ok();
-    Ok(can_trace.then_some(Arm { point: None, ..arm }))
 }

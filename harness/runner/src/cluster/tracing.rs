@@ -20,7 +20,7 @@ use super::delays::ArmedGuard;
 use super::ends::InjectedFaults;
 use super::functions::{self, first};
 use super::points::Point;
-use super::{Cluster, Happening, ReachProbe, ends, find_mut, points};
+use super::{Cluster, Happening, ReachProbe, bind, ends, find_mut, points};
 
 /// Go's messages for `EIO` and `ENOSPC`.
 const DISK_ERRORS: [&str; 2] = ["input/output error", "no space left on device"];
@@ -404,7 +404,7 @@ impl Cluster {
             let points = points::endpoint_of(member);
             (process, binary, points, injected, member.paused)
         };
-        match arm.binding(&self.inner.options.store) {
+        match bind(arm, &self.inner.options.store, &binary) {
             Ok(Binding::Place(place)) => {
                 let _injecting = injected.injecting().await;
                 let active = injected.delays.add(Duration::ZERO);
@@ -466,10 +466,11 @@ impl Cluster {
     pub(super) fn preset_points(
         &self,
         pending: &[PendingArm],
+        binary: &Path,
         envs: &mut Vec<(OsString, OsString)>,
     ) -> anyhow::Result<()> {
         for PendingArm { arm, .. } in pending {
-            if let Ok(Binding::Point(point)) = arm.binding(&self.inner.options.store) {
+            if let Ok(Binding::Point(point)) = bind(arm, &self.inner.options.store, binary) {
                 points::preset(point, arm, envs)?;
             }
         }
@@ -481,11 +482,12 @@ impl Cluster {
         &self,
         name: &str,
         pending: Vec<PendingArm>,
+        binary: &Path,
         resume: impl Future<Output = ()>,
     ) {
         let is_point = |pending: &PendingArm| {
             matches!(
-                pending.arm.binding(&self.inner.options.store),
+                bind(&pending.arm, &self.inner.options.store, binary),
                 Ok(Binding::Point(_))
             )
         };

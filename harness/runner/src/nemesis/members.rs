@@ -213,6 +213,7 @@ impl Nemesis {
     /// Undoes every fault, and waits until all members serve and have caught up.
     pub async fn heal(&self) -> anyhow::Result<String> {
         self.undo_faults().await?;
+        self.chosen.lock().await.clear();
         self.clients.resume().await;
         let names = self.admin.cluster().established().await;
         let whole = names.iter().map(async |member| {

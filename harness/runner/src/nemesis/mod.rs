@@ -105,6 +105,8 @@ pub struct Nemesis {
     clients: ClientControl,
     store: StoreKind,
     bound: Arc<Mutex<HashMap<String, String>>>,
+    /// The members that steps have chosen by role since the last `heal`.
+    chosen: Arc<Mutex<HashSet<String>>>,
     background: overlap::BackgroundSteps,
     failures: failures::Failures,
     faults: armed::Faults,
@@ -168,6 +170,7 @@ impl Nemesis {
             admin,
             clients,
             bound: Arc::default(),
+            chosen: Arc::default(),
             background: overlap::BackgroundSteps::default(),
             failures: failures::Failures::default(),
             faults: armed::Faults::default(),

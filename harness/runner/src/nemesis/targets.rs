@@ -67,6 +67,7 @@ impl Nemesis {
             Target::Leader(name) => {
                 let leader = self.admin.leader_or_last(STEP_LIMIT).await?;
                 self.bound.lock().await.insert(name.clone(), leader.clone());
+                self.chosen.lock().await.insert(leader.clone());
                 vec![leader]
             }
             Target::Follower(name) => {
@@ -84,10 +85,14 @@ impl Nemesis {
                     .filter(|voter| **voter != leader)
                     .collect();
                 let mut bound = self.bound.lock().await;
-                // Prefer a follower that no earlier step has bound, since a later step may need that one undisturbed.
-                let unnamed = |voter: &&&String| !bound.values().any(|named| named == **voter);
-                let follower = others.iter().find(unnamed).or(others.first());
+                let mut chosen = self.chosen.lock().await;
+                // Prefer a follower that no earlier step has chosen, since it may have a fault or be needed undisturbed.
+                let follower = others.iter().min_by_key(|voter| {
+                    let is_named = bound.values().any(|named| named == **voter);
+                    (chosen.contains(**voter), is_named)
+                });
                 let follower = (*follower.unwrap_or(&&leader)).clone();
+                chosen.insert(follower.clone());
                 bound.insert(name.clone(), follower.clone());
                 vec![follower]
             }

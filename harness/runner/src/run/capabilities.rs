@@ -6,9 +6,15 @@ use std::path::Path;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use scenarios::plan::{Action, Binding, Network, Place, Plan, PlantedBy, StoreKind};
 
+use crate::cluster::bind;
 pub use crate::system::capability::Capability;
 
+/// The capabilities that a plan needs, if a store with failpoints has all that the plan names.
 pub fn needed(plan: &Plan) -> BTreeSet<Capability> {
+    needed_with(plan, None)
+}
+
+fn needed_with(plan: &Plan, binary: Option<&Path>) -> BTreeSet<Capability> {
     let mut needed = BTreeSet::new();
     if let Some(planted) = &plan.planted
         && matches!(planted.by, PlantedBy::Skip { .. })
@@ -29,7 +35,11 @@ pub fn needed(plan: &Plan) -> BTreeSet<Capability> {
         if let Action::Arm(arm) = &step.action
             && arm.kill_stage().is_none()
         {
-            needed.extend(match arm.binding(&plan.store) {
+            let binding = match binary {
+                Some(binary) => bind(arm, &plan.store, binary),
+                None => arm.binding(&plan.store),
+            };
+            needed.extend(match binding {
                 Ok(Binding::Place(Place::Symbol { .. })) => Some(Capability::Symbols),
                 Ok(Binding::Place(Place::Syscall { .. })) => Some(Capability::Syscalls),
                 Ok(Binding::Point(_)) | Err(_) => None,
@@ -92,19 +102,26 @@ fn missing_failpoints(plan: &Plan) -> Option<String> {
         .steps
         .iter()
         .any(|step| matches!(step.action, Action::Gofail { .. }));
-    (is_stock && sets_failpoint).then(|| "failpoints: a release of etcd has none; pass a binary that was built with gofail, or use arm".into())
+    (is_stock && sets_failpoint).then(|| {
+        "failpoints: a release of etcd has none; add +gofail to its version, or use arm".into()
+    })
 }
 
 /// Returns one line for each thing that this machine lacks to run the plan. Each capability is probed once per
 /// process, when a plan first needs it.
 pub fn missing(plan: &Plan, launcher: &Path) -> Vec<String> {
+    missing_with(plan, None, launcher)
+}
+
+/// Like [`missing`], for members that start from `binary`.
+pub(crate) fn missing_with(plan: &Plan, binary: Option<&Path>, launcher: &Path) -> Vec<String> {
     let mut missing = Vec::from_iter(
         too_few_files(plan)
             .into_iter()
             .chain(missing_endpoint(plan))
             .chain(missing_failpoints(plan)),
     );
-    for capability in needed(plan) {
+    for capability in needed_with(plan, binary) {
         if let Err(why) = capability.probe_once(launcher) {
             missing.push(format!("{}: {why}", capability.name()));
         }

@@ -292,6 +292,7 @@ fn cluster_options(plan: &Plan, options: &RunOptions, dir: &Path) -> cluster::Op
         plan: plan.cluster.clone(),
         planted: plan.planted.clone(),
         failpoints: plan.store.points
+            || plan.swaps.iter().any(|store| store.points)
             || plan
                 .steps
                 .iter()

@@ -19,7 +19,7 @@ pub(crate) use self::deployed::fit_topology;
 pub use self::deployed::{running_cluster, running_cluster_with_budget};
 pub use self::fit::{SHRINK_LEFT_OUT, enable_assertions, fit_flags};
 pub use self::variations::variations;
-use crate::cluster::{Program, Template, TemplateError};
+use crate::cluster::{Program, Template, TemplateError, read_failpoints};
 
 pub const EMBEDDED: &str = "embedded";
 
@@ -163,8 +163,16 @@ fn etcd(
     let store = Store::parse(spec)?;
     let resolved = store.resolve(&install::Options::from_env()?, progress)?;
     let own_build = matches!(store, Store::Binary(_));
-    // Releases are not built with gofail.
-    let points = own_build && install::has_gofail(&resolved.binary)?;
+    let points = if own_build {
+        install::has_gofail(&resolved.binary)?
+    } else {
+        resolved.version.build.as_str() == "gofail"
+    };
+    if let Err(error) = read_failpoints(&resolved.binary, points) {
+        progress(&format!(
+            "{spec}: cannot list its failpoints, so faults use its functions: {error:#}"
+        ));
+    }
     let pin = StorePin {
         spec: spec.to_owned(),
         version: resolved.version.to_string(),

@@ -74,7 +74,7 @@ impl Capability {
 }
 
 /// Runs a future to completion on its own thread and runtime, since the caller may be inside a runtime.
-fn block_on_new_thread<T: Send + 'static>(
+pub(crate) fn block_on_new_thread<T: Send + 'static>(
     tried: impl Future<Output = Result<T, String>> + Send + 'static,
 ) -> Result<T, String> {
     let thread = std::thread::spawn(move || {

@@ -13,16 +13,19 @@ use hunter::schedule::{By, HuntOptions};
 use reports::suite::{self, Control, Problem, Scope, Store, Suite};
 use runner::campaign::exit_code::exit_of;
 use runner::campaign::shard::Shard;
-use runner::campaign::suite::{ProgressDisplay, SuiteOptions, Work, store as store_summary};
+use runner::campaign::suite::{Extra, ProgressDisplay, SuiteOptions, Work, store as store_summary};
 use runner::campaign::upload::Uploader;
 use runner::campaign::{Jobs, create_output_dir, random_seed, resolve};
 use runner::subject::{EMBEDDED, Subject};
 use runner::system::console::causes;
+use runner::system::usage::usage;
 use runner::system::{output, signals};
+use scenarios::combination::Combination;
 use scenarios::plan::StoreKind;
 use scenarios::{Scenario, smoke};
 
 use self::publish::JobFiles;
+use super::combination::{CombinationArgs, crashes_at_stages};
 use super::run::duration;
 use super::{KnownBugs, hunt};
 use crate::cli::conclusion::Conclusion;
@@ -32,6 +35,7 @@ Examples:
   gauntlet ci --store bin/etcd --against etcd@3.7.4 --for 10m
   gauntlet ci --suite smoke --store bin/etcd
   gauntlet ci --suite full --store etcd@3.5.37 --store etcd@3.7.4
+  gauntlet ci --suite explore --store etcd@3.7.5+gofail
   gauntlet ci --suite nightly --store etcd@3.6.17 --for 3h --out \"$ARTIFACTS\"
   gauntlet ci steady mine/*.toml --store bin/etcd --runs 5
   gauntlet ci --suite full --store cmd-file:mine.toml --known mine-known.toml --shard 2/4
@@ -49,6 +53,10 @@ describes the comparison.
 docs/ci-systems.md has examples for GitHub, Prow, GitLab and Jenkins.";
 
 #[derive(Debug, clap::Args)]
+#[command(
+    mut_arg("nemesis", |arg| arg.help("With --suite explore: run only these nemeses, each by itself").conflicts_with("scenarios")),
+    mut_arg("workload", |arg| arg.help("With --suite explore: run only these workloads").conflicts_with("scenarios"))
+)]
 pub(super) struct Args {
     /// Scenario names or files to run instead of a suite.
     #[arg(conflicts_with = "suite")]
@@ -56,6 +64,8 @@ pub(super) struct Args {
     /// The suite to run.
     #[arg(long, value_enum, default_value = "smoke")]
     suite: SuiteName,
+    #[command(flatten)]
+    combination: CombinationArgs,
     /// A store to test, as for `gauntlet run`. May be repeated.
     #[arg(long, default_value = EMBEDDED)]
     pub(super) store: Vec<String>,
@@ -119,6 +129,11 @@ fn run_job(args: &Args, suite: Suite, files: &mut JobFiles<'_>) -> anyhow::Resul
     }
     files.save(&suite);
     args.known.read()?;
+    if !args.combination.is_empty() && args.suite != SuiteName::Explore {
+        return Err(usage(
+            "--nemesis and --workload select a part of the suite explore; add --suite explore",
+        ));
+    }
     if let Some(base) = &args.against {
         return against::main(args, base, suite, &out_dir, files, uploader);
     }
@@ -130,6 +145,7 @@ fn run_job(args: &Args, suite: Suite, files: &mut JobFiles<'_>) -> anyhow::Resul
     let mut scenarios = super::scenarios(&args.scenarios)?;
     if scenarios.is_empty() {
         scenarios = args.suite.scenarios_for(&subjects);
+        scenarios.extend(args.suite.combinations(&args.combination)?);
         if args.suite == SuiteName::Nightly {
             scenarios.extend_from_slice(scenarios::large_scenarios());
         }
@@ -158,8 +174,12 @@ fn run_job(args: &Args, suite: Suite, files: &mut JobFiles<'_>) -> anyhow::Resul
         },
     };
     let _held = signals::held();
-    let covers_stages = args.suite == SuiteName::Full && args.runs.is_none() && args.time.is_none();
-    let result = work.run_with(covers_stages, &mut |suite| files.save(suite));
+    let extra = match args.suite {
+        SuiteName::Full if args.runs.is_none() && args.time.is_none() => Extra::CoverStages,
+        SuiteName::Explore | SuiteName::Nightly => Extra::VaryCombinations,
+        SuiteName::Smoke | SuiteName::Full => Extra::Nothing,
+    };
+    let result = work.run_with(extra, &mut |suite| files.save(suite));
     let mut suite = work.suite;
     files.save(&suite);
     result?;
@@ -288,9 +308,11 @@ const LONG_MS: u64 = 180_000;
 enum SuiteName {
     /// For every change; takes about a minute.
     Smoke,
-    /// Every scenario except the slowest.
+    /// Every scenario except the slowest, and a crash at each stage.
     Full,
-    /// Every scenario, repeatedly, with long runs of those whose faults can repeat, and a hunt for unknown bugs.
+    /// Every nemesis under every workload.
+    Explore,
+    /// Every scenario and all of explore, repeatedly, with long runs of those whose faults can repeat, and a hunt for unknown bugs.
     Nightly,
 }
 
@@ -299,14 +321,26 @@ pub(super) fn is_suite(name: &str) -> bool {
 }
 
 impl SuiteName {
+    /// The suite's scenarios from the library.
     fn scenarios(self) -> Vec<Scenario> {
         let all = scenarios::library().iter();
         let has = |scenario: &&Scenario| match self {
             Self::Smoke => smoke::contains(&scenario.name),
             Self::Full => !scenarios::SLOW.contains(&scenario.name.as_str()),
+            Self::Explore => false,
             Self::Nightly => true,
         };
         all.filter(has).cloned().collect()
+    }
+
+    /// The suite's scenarios that combine a nemesis with a workload.
+    fn combinations(self, selection: &CombinationArgs) -> Result<Vec<Scenario>, scenarios::Error> {
+        let combinations = match self {
+            Self::Smoke => Vec::new(),
+            Self::Full => crashes_at_stages(),
+            Self::Explore | Self::Nightly => selection.grid(),
+        };
+        combinations.iter().map(Combination::scenario).collect()
     }
 
     /// Like [`Self::scenarios`], but `smoke` does not look for etcd's fixed bugs in other stores.
@@ -324,7 +358,7 @@ impl SuiteName {
     /// The default number of runs per scenario.
     fn runs(self) -> u64 {
         match self {
-            Self::Smoke | Self::Full => 1,
+            Self::Smoke | Self::Full | Self::Explore => 1,
             Self::Nightly => 10,
         }
     }

@@ -149,7 +149,9 @@ impl<'a> JobFiles<'a> {
         suite.exit = conclusion.exit().code();
         self.write_finished(Rendered::of_suite(&suite)?, &github::annotations(&suite))?;
         let place = self.args.out.display().to_string();
-        let text = suite::known_bugs_text(&suite, &place) + &suite::text(&suite, &place);
+        let text = suite::grid_text(&suite)
+            + &suite::known_bugs_text(&suite, &place)
+            + &suite::text(&suite, &place);
         print(&suite, &text, self.args)?;
         Ok(conclusion.already_stated())
     }

@@ -44,7 +44,7 @@ pub(super) fn control_plans(plan: &Plan) -> Vec<(String, Plan)> {
 /// A kill at a stage counts as a kill, since either could stand in for the other.
 fn fault_name(action: &Action) -> &'static str {
     match action {
-        Action::Arm(arm) if arm.kill_stage().is_some() => "kill",
+        Action::Arm(arm) if arm.act.kills() && arm.stage().is_some() => "kill",
         _ => action.name(),
     }
 }

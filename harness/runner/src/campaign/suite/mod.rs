@@ -9,17 +9,20 @@
 
 pub(crate) mod split;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use checker::history::words::printable;
 use checker::verdict::{Exit, Guarantee};
 use indicatif::{ProgressBar, ProgressStyle};
-use reports::quoted;
 use reports::suite::{self, Control, Outcome as Rating, Run, Store, Suite};
+use reports::{Story, quoted};
+use scenarios::combination::Combination;
 use scenarios::plan::{STAGES, StoreKind};
 use scenarios::{Overrides, Scenario, bugs};
 
+use crate::campaign::combinations::Variation;
 use crate::campaign::exit_code::exit_of;
 use crate::campaign::shard::Shard;
 use crate::campaign::upload::Uploader;
@@ -62,8 +65,20 @@ pub struct Work<'a> {
     pub uploader: &'a mut Uploader,
 }
 
+/// What a suite does besides running each scenario with consecutive seeds.
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Extra {
+    Nothing,
+    /// A scenario gets further runs until each of its stages has had its turn.
+    CoverStages,
+    /// Each combination of a nemesis and a workload has seeds of its own, and some of its runs mix two releases.
+    VaryCombinations,
+}
+
 struct Planned<'a> {
     cell: Cell<'a>,
+    variation: Variation,
     store: usize,
     /// The traffic duration of a long run, if the scenario's faults can repeat.
     long_ms: Option<u64>,
@@ -77,18 +92,16 @@ type Next<'a> = (Option<usize>, Cell<'a>);
 
 impl<'a> Work<'a> {
     pub fn run(&mut self) -> anyhow::Result<()> {
-        self.run_with(false, &mut |_| {})
+        self.run_with(Extra::Nothing, &mut |_| {})
     }
 
-    /// Like [`Self::run`]. With `covers_stages`, a scenario gets further runs until each of its stages has had its turn.
-    /// `save` gets the results so far whenever a run is kept, or changes its scenario's outcome.
+    /// Like [`Self::run`]. `save` gets the results so far whenever a run is kept, or changes its scenario's outcome.
     #[doc(hidden)]
-    pub fn run_with(
-        &mut self,
-        covers_stages: bool,
-        save: &mut dyn FnMut(&Suite),
-    ) -> anyhow::Result<()> {
-        let planned = self.planned()?;
+    pub fn run_with(&mut self, extra: Extra, save: &mut dyn FnMut(&Suite)) -> anyhow::Result<()> {
+        let mut planned = self.planned()?;
+        if extra == Extra::VaryCombinations {
+            vary_combinations(&mut planned)?;
+        }
         let embedded = subject::resolve(EMBEDDED, &[], &mut |_| {})?;
         let scenario = scenarios::find(CONTROL.1)?;
         let runs = match self.until {
@@ -102,7 +115,7 @@ impl<'a> Work<'a> {
             ..Control::default()
         };
         let mut for_stages = Vec::new();
-        if covers_stages {
+        if extra == Extra::CoverStages {
             for (index, planned) in planned.iter().enumerate() {
                 let needed = runs_for_all_stages(planned.cell.scenario)?;
                 for_stages.extend((runs..needed).map(|number| (number, index)));
@@ -119,7 +132,7 @@ impl<'a> Work<'a> {
         let usual = |number: u64, index: usize| {
             let mut cell = planned[index].cell.clone();
             cell.seed = first_seed.wrapping_add(number);
-            (Some(index), cell)
+            (Some(index), planned[index].variation.apply(cell))
         };
         let has_time = |time_ms: &u64| {
             let over = Instant::now() + Duration::from_millis(*time_ms);
@@ -179,6 +192,9 @@ impl<'a> Work<'a> {
         }
         self.board.bar.finish_and_clear();
         tidy(self.out, self.scenarios);
+        for planned in &planned {
+            tidy(self.out, planned.variation.mixed.as_slice());
+        }
         Ok(())
     }
 
@@ -207,6 +223,7 @@ impl<'a> Work<'a> {
             planned.push(Planned {
                 is_large: plan.traffic.has_large_preload(),
                 cell,
+                variation: Variation::default(),
                 store,
                 long_ms,
             });
@@ -275,10 +292,11 @@ impl<'a> Work<'a> {
         let mut bugs = outcome.story.iter().flat_map(|story| &story.bugs);
         let is_first_of_bug =
             run.has_only_known_bugs() && bugs.any(|bug| self.suite.run_of_bug(bug).is_none());
-        if is_first_of_bug {
+        let cell = &mut self.suite.cells[index];
+        let has_stages = |story: &Story| cell.learns_stages_from(story);
+        if is_first_of_bug || outcome.story.as_ref().is_some_and(has_stages) {
             run.story.clone_from(&outcome.story);
         }
-        let cell = &mut self.suite.cells[index];
         let has_failed = is_final_surprise(run.outcome);
         let is_first_failure = has_failed && !is_final_surprise(cell.outcome);
         let earlier_outcome = cell.outcome;
@@ -332,6 +350,19 @@ impl<'a> Work<'a> {
         }
         self.board.notice(&line);
     }
+}
+
+fn vary_combinations(planned: &mut [Planned<'_>]) -> Result<(), scenarios::Error> {
+    let mut can_mix = BTreeMap::new();
+    for planned in planned {
+        if let Some(combination) = Combination::of(planned.cell.scenario) {
+            let can_mix = can_mix
+                .entry(planned.store)
+                .or_insert_with(|| planned.cell.can_mix_releases());
+            planned.variation = Variation::of(&combination, *can_mix)?;
+        }
+    }
+    Ok(())
 }
 
 /// The number of consecutive seeds after which a scenario's stages repeat. No list is longer than the table of stages.

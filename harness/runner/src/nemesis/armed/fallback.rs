@@ -27,37 +27,34 @@ pub(super) struct PendingKill {
 
 impl PendingKill {
     fn waits_for(&self, action: &Action, targets: &[String]) -> bool {
-        match self.stage.operation {
-            StagedOperation::Defragment => {
-                matches!(action, Action::Defragment { .. }) && targets.contains(&self.victim)
-            }
-            StagedOperation::MemberAdd => matches!(action, Action::MemberAdd { .. }),
-        }
+        let operation = self.stage.operation;
+        // Every member takes part in an addition.
+        operation.action() == Some(action.name())
+            && (operation == StagedOperation::MemberAdd || targets.contains(&self.victim))
     }
 }
 
 impl Nemesis {
-    /// The fault to arm in this member. `None` if it is a kill at a stage that cannot be armed, which then waits for its
-    /// operation.
-    pub(super) async fn locate_or_defer(
+    /// Returns true if the fault is a kill at a stage that cannot be armed in this member. It then waits for its operation.
+    pub(super) async fn defer_kill(
         &self,
         step: usize,
         arm: &Arm,
         member: &str,
-    ) -> anyhow::Result<Option<Arm>> {
+    ) -> anyhow::Result<bool> {
         let Some(stage) = arm.kill_stage() else {
-            return Ok(Some(arm.clone()));
+            return Ok(false);
         };
         let cluster = self.admin.cluster();
         let is_adding =
             !cluster.being_added().await.is_empty() || !cluster.joining().await.is_empty();
-        let located = cluster.locate_stage(member, arm).await?;
+        let is_deferred = !cluster.can_arm_stage(member, arm).await?;
         let mut table = self.faults.table.lock().await;
         let Some(fault) = table.get_mut(&arm.fault) else {
-            return Ok(located);
+            return Ok(is_deferred);
         };
         fault.awaits_addition = stage.operation == StagedOperation::MemberAdd && !is_adding;
-        if located.is_none() {
+        if is_deferred {
             fault.pending_kills.push(PendingKill {
                 step,
                 fault: arm.fault.clone(),
@@ -65,7 +62,7 @@ impl Nemesis {
                 stage,
             });
         }
-        Ok(located)
+        Ok(is_deferred)
     }
 
     /// Runs `operation`, which performs `action`, beside the kills that wait for it.

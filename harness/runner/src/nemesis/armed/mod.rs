@@ -134,10 +134,10 @@ impl Nemesis {
         let cluster = self.admin.cluster();
         let mut has_fallback = false;
         for target in targets {
-            let Some(arm) = &self.locate_or_defer(step, arm, target).await? else {
+            if self.defer_kill(step, arm, target).await? {
                 has_fallback = true;
                 continue;
-            };
+            }
             let (result, armed) = oneshot::channel();
             let armed = if cluster.is_running(target).await {
                 let armed_now = cluster.arm(target, arm).await?;

@@ -1,0 +1,112 @@
+//! Fits a combination of nemeses and a workload to a store, and varies it in a suite.
+
+use scenarios::Scenario;
+use scenarios::combination::{Combination, Support, workloads};
+use scenarios::plan::{Stage, StoreKind};
+use scenarios::stores::Feature;
+use scenarios::stream::Stream;
+
+use super::{Cell, PreparedRun};
+use crate::cluster::{can_arm_stage, failpoints_of};
+use crate::system::capability::Capability;
+
+/// One in this many runs of a varied combination has members of two releases.
+const MIXED_ONE_IN: u64 = 8;
+
+/// The distance between the seeds of two varied combinations is a multiple of this, so that their runs count up separately.
+const SEED_SPACING: u64 = 1_000_000;
+
+impl Cell<'_> {
+    /// Generates the plan of a combination, without the stages and settings that a member's binary or the machine lacks.
+    pub(super) fn prepare_combination(
+        &self,
+        combination: &Combination,
+    ) -> anyhow::Result<PreparedRun> {
+        let mut whole = self.prepare_scenario()?;
+        let options = &whole.options;
+        let store = &whole.plan.store;
+        let programs = || std::iter::once(&options.program).chain(options.swaps.values());
+        let has_stage = |stage: &Stage| {
+            let kill = stage.kill();
+            programs()
+                .all(|program| can_arm_stage(&kill, store, &program.binary, &options.launcher))
+        };
+        let mut failpoints = failpoints_of(store, &options.program.binary);
+        for program in options.swaps.values() {
+            let own = failpoints_of(store, &program.binary);
+            failpoints.retain(|name| own.contains(name));
+        }
+        let support = Support {
+            has_stage: &has_stage,
+            failpoints: &failpoints,
+            has_tls: !self.subject.without.lacks(Feature::Tls),
+            can_shrink: store.kind == StoreKind::Etcd
+                && Capability::Syscalls.probe_once(&options.launcher).is_ok(),
+        };
+        let members = whole.plan.cluster.members;
+        let fitted = match combination.why_unfit(&support, members) {
+            Some(why) => {
+                whole.missing = vec![why];
+                return Ok(whole);
+            }
+            None => combination.scenario_for(&support)?,
+        };
+        let cell = Cell {
+            scenario: &fitted,
+            ..self.clone()
+        };
+        let mut ready = cell.prepare_scenario()?;
+        for stage in combination.stages().filter(|stage| !has_stage(stage)) {
+            ready.plan.note_left_out(format!(
+                "the stage {} (neither its failpoint nor its function can be armed)",
+                stage.name
+            ));
+        }
+        Ok(ready)
+    }
+
+    /// Whether the store can share a cluster with its previous minor release, which this installs.
+    pub(super) fn can_mix_releases(&self) -> bool {
+        let upgrade = Combination::new(&[], &workloads()[0]).with_upgrade();
+        upgrade.scenario().is_ok_and(|scenario| {
+            let cell = Cell {
+                scenario: &scenario,
+                ..self.clone()
+            };
+            cell.prepare().is_ok_and(|ready| ready.missing.is_empty())
+        })
+    }
+}
+
+/// What makes the runs of a suite's combination differ from those of the others. With equal seeds, all would have the same cluster.
+#[derive(Default)]
+pub(super) struct Variation {
+    seed_offset: u64,
+    /// The same faults during an upgrade.
+    pub(super) mixed: Option<Scenario>,
+}
+
+impl Variation {
+    pub(super) fn of(combination: &Combination, can_mix: bool) -> Result<Self, scenarios::Error> {
+        let name = combination.to_string();
+        let mixed = if can_mix && combination.allows_upgrade() {
+            Some(combination.with_upgrade().scenario()?)
+        } else {
+            None
+        };
+        Ok(Self {
+            seed_offset: failpoints::fnv1a(name.as_bytes()) % SEED_SPACING * SEED_SPACING,
+            mixed,
+        })
+    }
+
+    pub(super) fn apply<'a>(&'a self, mut cell: Cell<'a>) -> Cell<'a> {
+        cell.seed = cell.seed.wrapping_add(self.seed_offset);
+        if let Some(mixed) = &self.mixed
+            && Stream::new(cell.seed, "mixed releases").below(MIXED_ONE_IN) == 0
+        {
+            cell.scenario = mixed;
+        }
+        cell
+    }
+}

@@ -1,0 +1,116 @@
+//! Puts the faults of a combination in order.
+//!
+//! The faults of one nemesis follow each other. With several nemeses, each fault is paired with one of another nemesis: the
+//! *inner* fault begins and ends while the *outer* one is active. The cluster is healed after each fault or pair.
+
+use std::collections::VecDeque;
+
+use toml::{Table, Value, toml};
+
+use super::episodes::{Occurrence, Placement};
+
+/// Arranges the faults of each nemesis in groups of steps. `meanwhile` are the workload's steps.
+pub(super) fn arrange(by_nemesis: Vec<Vec<Occurrence>>, meanwhile: &[Table]) -> Vec<Vec<Table>> {
+    let is_around = |faults: &Vec<Occurrence>| faults[0].episode.placement == Placement::Around;
+    let (around, others): (Vec<_>, Vec<_>) = by_nemesis.into_iter().partition(is_around);
+    let mut groups = match &others[..] {
+        [faults] => in_sequence(faults, meanwhile),
+        _ => in_pairs(&others),
+    };
+    for group in &mut groups {
+        group.insert(0, wait_for_traffic());
+        group.push(toml! { do = "heal" });
+    }
+    for fault in around.iter().flatten() {
+        let [mut open, close] = fault.steps();
+        open.insert(0, wait_for_traffic());
+        groups.insert(0, open);
+        groups.push(close);
+    }
+    // What the last fault left behind must meet some traffic too.
+    groups.push(vec![
+        wait_for_traffic(),
+        toml! { do = "sleep" after = "700 ms" },
+    ]);
+    groups
+}
+
+/// Waits until clients write, which also shows that there is a leader.
+fn wait_for_traffic() -> Table {
+    toml! { do = "sleep" when = { writes = 5, within = "15 s" } after = "50..250 ms" }
+}
+
+fn in_sequence(faults: &[Occurrence], meanwhile: &[Table]) -> Vec<Vec<Table>> {
+    let mut meanwhile = meanwhile.iter().cycle();
+    let group = |fault: &Occurrence| {
+        let [mut steps, close] = fault.steps();
+        if fault.episode.lasts() && !fault.episode.adds_member() && !may_hit_all(fault) {
+            steps.extend(meanwhile.next().cloned());
+        }
+        steps.extend(close);
+        steps
+    };
+    faults.iter().map(group).collect()
+}
+
+fn may_hit_all(fault: &Occurrence) -> bool {
+    let all = Value::from("all");
+    fault.role == all
+        || fault
+            .role
+            .as_array()
+            .is_some_and(|roles| roles.contains(&all))
+}
+
+/// Pairs the next faults of the two nemeses that have the most left. A nemesis that has none left repeats its own.
+fn in_pairs(by_nemesis: &[Vec<Occurrence>]) -> Vec<Vec<Table>> {
+    let mut queues: Vec<_> = by_nemesis
+        .iter()
+        .map(|faults| (faults.len(), faults.iter().collect::<VecDeque<_>>()))
+        .collect();
+    let mut groups = Vec::new();
+    loop {
+        queues.sort_by_key(|(left, _)| std::cmp::Reverse(*left));
+        let [first @ (1.., _), second, ..] = &mut queues[..] else {
+            return groups;
+        };
+        let mut pair = [first, second].map(|(left, faults)| {
+            let fault = faults[0];
+            faults.rotate_left(1);
+            *left = left.saturating_sub(1);
+            fault
+        });
+        let takes_turn = pair[0].episode.lasts() && groups.len() % 2 == 0;
+        if pair[1].episode.lasts() && !takes_turn {
+            pair.reverse();
+        }
+        groups.push(overlap(pair[0], pair[1]));
+    }
+}
+
+fn overlap(outer: &Occurrence, inner: &Occurrence) -> Vec<Table> {
+    // etcd changes its membership by one member at a time.
+    if outer.episode.adds_member() && inner.episode.adds_member() {
+        return [outer.steps(), inner.steps()].concat().concat();
+    }
+    let mut outer = outer.clone();
+    if may_hit_all(&outer) {
+        outer.role = "leader".into();
+    }
+    let [mut steps, close] = outer.steps();
+    if let (false, Some(operation)) = (outer.episode.lasts(), steps.last_mut()) {
+        operation.insert("background".into(), true.into());
+    }
+    // The outer fault may have hit the leader. A follower is never the same member, and does not wait for an election.
+    let mut inner = inner.clone();
+    let needs_leader =
+        inner.episode.has_stages() || inner.episode.adds_member() || inner.episode.is_for_leader();
+    if needs_leader {
+        steps.push(wait_for_traffic());
+    } else {
+        inner.role = "follower".into();
+    }
+    steps.extend(inner.steps().concat());
+    steps.extend(close);
+    steps
+}

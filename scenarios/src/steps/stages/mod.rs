@@ -1,0 +1,178 @@
+//! Named stages of a member's work, at which an `arm` step can fire.
+//!
+//! A stage is shorthand for a location: a function of etcd, and a failpoint. A plan holds only that location, and
+//! [`Arm::stage`] recognizes the stage by it. The plan is therefore the same for every store and machine.
+//!
+//! If neither the function nor the failpoint can be armed, a kill in a defragmentation or an addition falls back to a moment
+//! at which the operation is in flight. The records tell the two apart: a kill at the stage leaves a `hit` record with the
+//! index of the `arm` step, and the fallback leaves ordinary `kill` records with that index and no `hit`. Its stage is unknown.
+
+mod table;
+
+use failpoints::trace::{Act, Edge};
+use serde::Deserialize;
+
+pub use self::table::STAGES;
+use super::{Action, Arm, Place, Target};
+use crate::fields::Fields;
+use crate::plan::Plan;
+
+/// The operation that provokes a stage. `compose/faults.toml` has the steps that perform it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StagedOperation {
+    Defragment,
+    MemberAdd,
+    /// A write, and the database commit that follows it.
+    Commit,
+    Wal,
+    /// Sending Raft messages.
+    Send,
+    Apply,
+    MemberUpdate,
+    Compact,
+    /// A lagging follower installs the leader's snapshot.
+    CatchUp,
+    Watch,
+    /// A watch has more events than its stream accepts.
+    BlockedWatch,
+}
+
+impl StagedOperation {
+    /// The action that performs the operation, unless traffic or several steps do.
+    pub fn action(self) -> Option<&'static str> {
+        match self {
+            Self::Defragment => Some("defragment"),
+            Self::MemberAdd => Some("member_add"),
+            Self::MemberUpdate => Some("member_update"),
+            Self::Compact => Some("compact"),
+            Self::Commit
+            | Self::Wal
+            | Self::Send
+            | Self::Apply
+            | Self::CatchUp
+            | Self::Watch
+            | Self::BlockedWatch => None,
+        }
+    }
+
+    /// Whether one request spans the whole operation, so that a kill can fall back to the time when it is in flight.
+    pub fn has_fallback(self) -> bool {
+        matches!(self, Self::Defragment | Self::MemberAdd)
+    }
+}
+
+#[derive(Debug, PartialEq)]
+#[non_exhaustive]
+pub struct Stage {
+    /// The value of `stage` in a scenario file.
+    pub name: &'static str,
+    pub operation: StagedOperation,
+    /// Completes "m2 was killed …". If the operation has a fallback, it follows "during the operation".
+    pub phrase: &'static str,
+    /// The target of a step that names none: the member that reaches this stage.
+    pub(crate) target: &'static str,
+    symbol: &'static [&'static str],
+    edge: Edge,
+    pub(super) called_from: Option<&'static str>,
+    pub point: &'static str,
+    pub(super) hit: u64,
+    /// Text that etcd logs near this stage, which the fallback waits for.
+    pub logged: Option<&'static str>,
+}
+
+impl Stage {
+    /// Reads a step's `stage`. The stages of a list take turns, and the seed chooses the first. Consecutive seeds, rounds
+    /// or repetitions therefore cover all of them, which sampling would not ensure.
+    pub(super) fn read(f: &mut Fields<'_, '_>) -> Option<&'static Self> {
+        let field = f.take("stage")?;
+        let known = STAGES.each_ref().map(|stage| (stage.name, stage));
+        let listed = field.known(&field.string_choices().unwrap_or_default(), "stage", &known);
+        let Some(first) = listed.first() else {
+            // A placeholder, since the problem has been reported.
+            return Some(&STAGES[0]);
+        };
+        if listed
+            .iter()
+            .any(|stage| stage.operation != first.operation)
+        {
+            field.problem("these stages belong to different operations; use one step for each");
+        }
+        let turn = f
+            .draft
+            .stage_turns
+            .entry(field.place().start)
+            .or_insert(f.draft.seed);
+        let stage = listed[(*turn % listed.len() as u64) as usize];
+        *turn = turn.wrapping_add(1);
+        if listed.len() > 1 {
+            f.note("stage", stage.name);
+        }
+        Some(stage)
+    }
+
+    /// A kill at this stage.
+    pub fn kill(&self) -> Arm {
+        Arm {
+            fault: self.name.to_owned(),
+            target: Target::All,
+            at: Some(self.place()),
+            point: Some(self.point.to_owned()),
+            hit: self.hit,
+            times: 1,
+            called_from: self.called_from.map(str::to_owned),
+            act: Act::Kill,
+            optional: false,
+        }
+    }
+
+    pub(super) fn place(&self) -> Place {
+        Place::Symbol {
+            symbol: self.symbol.iter().map(ToString::to_string).collect(),
+            edge: self.edge,
+        }
+    }
+}
+
+impl Plan {
+    /// The stages at which the plan arms faults, in order.
+    #[doc(hidden)]
+    pub fn stages(&self) -> Vec<&'static Stage> {
+        (0..self.steps.len())
+            .filter_map(|step| self.stage_of(step))
+            .collect()
+    }
+
+    fn stage_of(&self, step: usize) -> Option<&'static Stage> {
+        match &self.steps[step].action {
+            Action::Arm(arm) => arm.stage(),
+            _ => None,
+        }
+    }
+
+    /// If this step arms a fault at a stage, the index of the next step that performs the stage's operation.
+    pub(crate) fn operation_after(&self, step: usize) -> Option<usize> {
+        let action = self.stage_of(step)?.operation.action()?;
+        (step..self.steps.len()).find(|later| self.steps[*later].action.name() == action)
+    }
+}
+
+impl Arm {
+    /// The stage at which this fault kills, if the kill has a fallback. Every store supports such a fault.
+    #[doc(hidden)]
+    pub fn kill_stage(&self) -> Option<&'static Stage> {
+        self.stage()
+            .filter(|stage| self.act == Act::Kill && stage.operation.has_fallback())
+    }
+
+    /// The stage whose location this fault has, if any.
+    #[doc(hidden)]
+    pub fn stage(&self) -> Option<&'static Stage> {
+        STAGES.iter().find(|stage| {
+            self.point.as_deref() == Some(stage.point)
+                && self.called_from.as_deref() == stage.called_from
+                && self.hit == stage.hit
+                && self.at == Some(stage.place())
+        })
+    }
+}
