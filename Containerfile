@@ -6,8 +6,9 @@ RUN /source/.ci/package /opt/gauntlet
 
 FROM docker.io/library/debian:trixie-slim
 # ip sets up network namespaces. Go builds etcd when a release archive is unreachable, and `+race` needs a C compiler.
+# A checkout of etcd is built with make and git.
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends ca-certificates gcc golang-go iproute2 libc6-dev \
+    && apt-get install -y --no-install-recommends ca-certificates gcc git golang-go iproute2 libc6-dev make \
     && rm -rf /var/lib/apt/lists/*
 COPY --from=build /opt/gauntlet /usr/local
 ENTRYPOINT ["gauntlet"]

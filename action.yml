@@ -8,7 +8,7 @@ inputs:
     description: The base build to compare the store with (docs/comparing.md), such as base/bin/etcd or etcd@3.7.4.
     default: ""
   suite:
-    description: smoke, full or nightly.
+    description: smoke, full, explore or nightly.
     default: smoke
   args:
     description: Further arguments of `gauntlet ci`, for example --shard 2/4 --strict.

@@ -12,7 +12,7 @@ on:
         type: string
         default: ""
       suite:
-        description: smoke, full or nightly.
+        description: smoke, full, explore or nightly.
         type: string
         default: full
       shards:

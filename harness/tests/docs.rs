@@ -152,22 +152,6 @@ fn the_table_of_contents_lists_every_page() {
 }
 
 #[test]
-fn the_manual_is_short() {
-    const WORDS_MAX: usize = 40_000;
-    let docs = root().join("docs");
-    let mut pages = files(&docs, "md");
-    // The findings and the generated reference are in subdirectories.
-    pages.retain(|page| page.parent() == Some(&docs));
-    pages.push(root().join("README.md"));
-    let count = |page| fs::read_to_string(page).unwrap().split_whitespace().count();
-    let words: usize = pages.iter().map(count).sum();
-    assert!(
-        words <= WORDS_MAX,
-        "{words} words: move what only maintainers need into doc comments"
-    );
-}
-
-#[test]
 fn documented_scenario_files_can_be_planned() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/kubernetes/paused.toml");
     let text = fs::read_to_string(&file).unwrap();

@@ -7,6 +7,7 @@ mod public_paths;
 mod release_0cc2ca4a;
 mod release_2000c472;
 mod release_214c2cc5;
+mod release_2f83fce8;
 mod release_4404ce5e;
 mod release_6a309f8;
 mod release_d3cf7a03;
@@ -23,9 +24,9 @@ use flate2::read::GzDecoder;
 use serde_json::Value;
 use server::Server;
 
-const MAINS: [&str; 9] = [
+const MAINS: [&str; 10] = [
     "3e0c0f3", "d33d18f", "6a309f8", "214c2cc5", "0cc2ca4a", "e5edfa34", "d3cf7a03", "4404ce5e",
-    "2000c472",
+    "2000c472", "2f83fce8",
 ];
 
 fn released(path: &str) -> std::path::PathBuf {
@@ -159,6 +160,7 @@ fn runs_of_earlier_releases_are_served_from_any_subdirectory() {
         "short/20261231T042500.000Z-6-1",
         "short/20270101T093800.000Z-6-1",
         "short/20270102T044800.000Z-6-1",
+        "short/20270102T233000.000Z-6-1",
     ];
     for (main, place) in MAINS.iter().zip(places) {
         unpack(main, &runs.path().join(place));

@@ -5,6 +5,7 @@ mod comparison;
 mod context;
 mod coverage;
 mod crashes;
+mod grid;
 mod long_run;
 mod own_model;
 mod pages;

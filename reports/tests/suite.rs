@@ -53,7 +53,7 @@ fn run(seed: u64, outcome: Outcome) -> Run {
     }
 }
 
-fn cell(scenario: &str, store: usize, outcomes: &[Outcome]) -> Cell {
+pub(crate) fn cell(scenario: &str, store: usize, outcomes: &[Outcome]) -> Cell {
     let runs = (1..)
         .zip(outcomes)
         .map(|(seed, outcome)| run(seed, *outcome));

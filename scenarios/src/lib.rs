@@ -150,6 +150,25 @@ mod tests {
     }
 
     #[test]
+    fn the_manual_lists_every_stage_nemesis_and_workload() {
+        let faults = include_str!("../../docs/faults.md");
+        for stage in &plan::STAGES {
+            let name = format!("`{}`", stage.name);
+            let mut lines = faults.lines();
+            assert!(
+                lines.any(|line| line.contains(&name) && line.contains(stage.point)),
+                "{name}"
+            );
+        }
+        let nemeses = combination::nemeses().iter().map(|nemesis| nemesis.name);
+        let workloads = combination::workloads().iter();
+        for name in nemeses.chain(workloads.map(|workload| workload.name.as_str())) {
+            let page = include_str!("../../docs/nemeses.md");
+            assert!(page.contains(&format!("`{name}`")), "{name}");
+        }
+    }
+
+    #[test]
     fn the_manual_lists_every_action_operation_and_profile() {
         for name in steps::ACTIONS.iter().map(|action| action.name) {
             assert!(STEPS_PAGE.contains(&format!("`{name}`")), "{name}");

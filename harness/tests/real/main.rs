@@ -33,6 +33,7 @@ mod killed;
 mod limits;
 mod links;
 mod mistakes;
+mod nemeses;
 mod operators;
 mod overlapping;
 mod pairs;

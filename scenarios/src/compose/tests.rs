@@ -11,7 +11,8 @@ fn every_row_can_be_part_of_a_scenario() {
     let is_omitted = |wanted: &&Row| {
         CONTEXTS.iter().all(|context| {
             let is_chosen = |row: &Row| row.name == wanted.name || context.contains(&&*row.name);
-            let composed = compose_with("s", 1, "", |row| u8::from(is_chosen(row)).into());
+            let draft = Draft::new("s", "", Length::Long);
+            let composed = extend(draft, 1, |row| u8::from(is_chosen(row)).into());
             !composed.rows.contains(&&*wanted.name)
         })
     };
@@ -25,10 +26,23 @@ fn every_row_can_be_part_of_a_scenario() {
 
 #[test]
 fn an_action_without_an_entry_joins_with_the_action_that_undoes_it() {
-    let composed = compose_with("s", 1, "", |row| u8::from(row.name == "step:kill").into());
+    let composed = compose_with("s", 1, "", |row| {
+        u8::from(row.name == "step:terminate").into()
+    });
     let plan = crate::plan(&composed.scenario, 1, &Overrides::default()).unwrap();
     let actions: Vec<_> = plan.steps.iter().map(|step| step.action.name()).collect();
-    assert_eq!(actions, ["kill", "restart", "heal", "heal"]);
+    assert_eq!(actions, ["terminate", "restart", "heal", "heal"]);
+}
+
+#[test]
+fn the_faults_of_a_comparison_are_brief() {
+    for wanted in rows().iter().filter(|row| row.name.starts_with("step:")) {
+        let is_chosen = |row: &Row| row.name == wanted.name || row.name == "members:3";
+        let composed = compose_with("s", 1, "", |row| u8::from(is_chosen(row)).into());
+        let plan = crate::plan(&composed.scenario, 1, &Overrides::default()).unwrap();
+        let longest = plan.steps.iter().map(|step| step.after_us).max();
+        assert!(longest < Some(1_500_000), "{}", wanted.name);
+    }
 }
 
 #[test]

@@ -281,6 +281,10 @@ fn built_in_scenarios() -> Vec<String> {
         with_suites(scenarios::library()),
         "## Large data".to_owned(),
         with_suites(scenarios::large_scenarios()),
+        "## Nemeses and workloads".to_owned(),
+        "Each [combination](../nemeses.md), such as `pause-under-leases`, is a scenario too. `explore` and `nightly` have all that \
+         have one nemesis, and `full` has the crashes at stages under `kv`."
+            .to_owned(),
         "## Surveys".to_owned(),
         "A [comparison of two builds](../comparing.md) runs these. They are in no suite.".to_owned(),
         titles(&Vec::from_iter(surveys)),

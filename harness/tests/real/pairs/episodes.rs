@@ -12,7 +12,7 @@ use crate::tables::TOURS;
 
 /// Actions that no case uses, and why.
 pub(super) const OMITTED: [(&str, &str); 4] = [
-    ("gofail", "no release is built with gofail"),
+    ("gofail", "stock releases have no failpoints"),
     ("downgrade", "it needs a second release, and many seconds"),
     (
         "token_lifetime",

@@ -1,5 +1,7 @@
 //! The commands of the recipes for GitLab, Jenkins and Prow, and the files that those systems are told to collect.
 
+use scenarios::combination::{nemeses, workloads};
+
 use super::*;
 
 #[test]
@@ -56,13 +58,22 @@ fn prow_runs_the_nightly_suite_and_its_hunt() {
     // The last of as many shards as there are scenarios has one of the shortest.
     let quick = format!(
         "--for 9s --seed 1 --shard {0}/{0}",
-        scenarios::library().len() + scenarios::large_scenarios().len()
+        scenarios::library().len()
+            + scenarios::large_scenarios().len()
+            + nemeses().len() * workloads().len()
     );
     let words = words.map(|word| string(word).replace("--for 3h", &quick));
     let words = Vec::from_iter(words);
     assert!(words.concat().contains(&quick), "{words:?}");
     let machine = Machine::new(0);
-    machine.cache_release(&machine.path("home"), "3.7.4");
+    // The stand-in for etcd's Makefile builds only after gofail has been enabled.
+    let binary = machine.path("workspace/bin/etcd");
+    fs::remove_file(&binary).unwrap();
+    let makefile = format!(
+        "gofail-enable:\n\ttouch enabled\nbuild: enabled\n\tcp {} bin/etcd\n",
+        release("3.7.5+gofail").display()
+    );
+    fs::write(machine.path("workspace/Makefile"), makefile).unwrap();
     let artifacts = machine.path("artifacts");
     let mut command = machine.command(&machine.path("real/gauntlet"));
     let printed = succeed(command.args(words).env("ARTIFACTS", &artifacts));
@@ -71,6 +82,43 @@ fn prow_runs_the_nightly_suite_and_its_hunt() {
         junit.contains("(9 s requested). Hunted for"),
         "{printed}{junit}"
     );
+}
+
+#[test]
+#[ignore = "needs root, etcd and .ci/recipe-tools"]
+fn pods_share_the_grid_and_skip_what_needs_root() {
+    let recipe = parse_yaml(&code_block(RECIPES, "yaml", "explore"));
+    let args = list(&recipe["args"]).iter().map(string);
+    let args = Vec::from_iter(args.map(|arg| match arg {
+        "8h" => "1s",
+        "auto/4" => "auto/2",
+        arg => arg,
+    }));
+    let machine = Machine::new(NOBODY);
+    for version in ["3.6.17", "3.7.4"] {
+        machine.cache_release(&machine.path("home"), version);
+    }
+    let mut outcomes = Vec::new();
+    for index in ["0", "1"] {
+        let mut pod = machine.command(&machine.path("real/gauntlet"));
+        pod.env("JOB_COMPLETION_INDEX", index).arg("gauntlet");
+        pod.args(&args).args(["--seed", "1", "--out", index]);
+        succeed(pod.args(["--nemesis=compact,power-loss", "--workload=kv,appends"]));
+        let results = results(&machine.path("workspace").join(index));
+        outcomes.extend(
+            list(&results["cells"])
+                .iter()
+                .map(|cell| format!("{} {}", string(&cell["scenario"]), string(&cell["outcome"]))),
+        );
+    }
+    outcomes.sort();
+    let expected = [
+        "compact-under-appends kept",
+        "compact-under-kv kept",
+        "power-loss-under-appends not_run",
+        "power-loss-under-kv not_run",
+    ];
+    assert_eq!(outcomes, expected);
 }
 
 #[test]

@@ -417,10 +417,7 @@ pub static STAGES: [Stage; 40] = [
         name: "before-progress",
         operation: StagedOperation::Watch,
         phrase: "before a progress notification",
-        symbol: &[
-            "mvcc.(*watchableStore).progressIfSync",
-            "mvcc.(*watchableStore).progress",
-        ],
+        symbol: &["mvcc.(*watchableStore).progressIfSync"],
         point: "beforeProgressIfSync",
         ..DEFAULT
     },

@@ -1,0 +1,129 @@
+//! Nemeses under workloads, and gofail builds of etcd.
+
+use serde_json::Value;
+
+use crate::support::{Gauntlet, dir_of, text};
+
+const GOFAIL: &str = "etcd@3.7.5+gofail";
+
+fn story_of(run: &Value) -> Value {
+    serde_json::from_str(&text(&dir_of(run).join("story.json"))).unwrap()
+}
+
+/// The number of kills at armed faults in a run that passed, and the stages that it reached.
+fn run_to_stages(nemesis: &str, store: &str) -> (usize, Value) {
+    let gauntlet = Gauntlet::new();
+    let (runs, code) = gauntlet.run(&["--nemesis", nemesis, "--store", store, "--seed", "2"]);
+    assert_eq!(code, 0, "{nemesis} on {store}");
+    let guarantees = &story_of(&runs[0])["guarantees"];
+    let crashes = guarantees["crashes"].as_array().unwrap();
+    (crashes.len(), guarantees["reached"].clone())
+}
+
+#[test]
+fn flags_that_select_nothing_are_rejected() {
+    for (line, hint) in [
+        ("run --nemesis puase", "did you mean \"pause\"?"),
+        (
+            "run --nemesis pause --workload lease",
+            "did you mean \"leases\"?",
+        ),
+        ("run --workload leases", "required"),
+        ("run steady --nemesis pause", "cannot be used with"),
+        ("ci --nemesis pause", "add --suite explore"),
+        ("list --nemesis pause --workload kv,auth", "one workload"),
+    ] {
+        let args: Vec<_> = line.split(' ').collect();
+        let output = Gauntlet::new().call(&args);
+        let message = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(64), "{line}: {message}");
+        assert!(message.contains(hint), "{line}: {message}");
+    }
+}
+
+#[test]
+fn a_printed_combination_has_the_steps_of_its_flags() {
+    let gauntlet = Gauntlet::new();
+    let flags = ["--nemesis", "pause,defrag", "--workload", "leases"];
+    let printed = gauntlet.call(&[&["list"], &flags[..]].concat()).stdout;
+    let changed = String::from_utf8(printed)
+        .unwrap()
+        .replace("pause-and-defrag-under-leases", "mine");
+    std::fs::write(gauntlet.out.path().join("mine.toml"), changed).unwrap();
+    let steps = |scenario: &[&str]| {
+        let (plans, code) = gauntlet.run(&[scenario, &["--dry-run", "--seed", "3"]].concat());
+        assert_eq!(code, 0);
+        plans[0]["steps"].clone()
+    };
+    assert_eq!(steps(&["mine.toml"]), steps(&flags));
+}
+
+#[test]
+fn a_failpoint_that_the_store_lacks_is_named_before_the_run() {
+    let gauntlet = Gauntlet::new();
+    let scenario = "name = 's'\ntitle = 'S'\n\
+        step = [{ do = 'arm', target = 'm1', fault = 'f', point = 'beforeComit', act = 'kill' }]";
+    std::fs::write(gauntlet.out.path().join("s.toml"), scenario).unwrap();
+    let (runs, code) = gauntlet.run(&["s.toml"]);
+    assert_eq!(code, 4);
+    assert!(
+        runs[0]["error"]
+            .as_str()
+            .unwrap()
+            .contains("did you mean \"beforeCommit\"")
+    );
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_nemesis_catches_a_planted_bug_and_its_run_is_reproduced() {
+    let gauntlet = Gauntlet::new();
+    let flags = "--nemesis crash-defrag --bug 14685 --seed 2 --set traffic.rate=100";
+    let (runs, code) = gauntlet.run(&flags.split(' ').collect::<Vec<_>>());
+    assert_eq!(code, 1);
+    let again = gauntlet.call(&["reproduce", runs[0]["dir"].as_str().unwrap()]);
+    assert_eq!(again.status.code(), Some(1), "{again:?}");
+}
+
+#[test]
+#[ignore = "needs Go and ptrace"]
+fn members_are_killed_at_each_stage_by_failpoint_and_by_function() {
+    for store in [GOFAIL, "etcd@3.7.4"] {
+        let (crashes, reached) = run_to_stages("crash-compact", store);
+        assert_eq!(
+            (crashes, reached.as_array().unwrap().len()),
+            (6, 6),
+            "{store}"
+        );
+    }
+}
+
+#[test]
+#[ignore = "needs Go"]
+fn the_other_failpoints_of_a_gofail_build_are_tried() {
+    let (crashes, reached) = run_to_stages("crash-other", GOFAIL);
+    assert!(crashes > 0);
+    assert!(
+        reached
+            .as_array()
+            .unwrap()
+            .contains(&"raftBeforeAdvance".into()),
+        "{reached}"
+    );
+}
+
+#[test]
+#[ignore = "needs etcd and ptrace"]
+fn a_stage_that_a_release_lacks_is_omitted_by_name() {
+    let flags = [
+        "--nemesis",
+        "crash-commit",
+        "--store",
+        "etcd@3.4.23",
+        "--dry-run",
+    ];
+    let output = Gauntlet::new().call(&[&["run"], &flags[..]].concat());
+    let plan = String::from_utf8_lossy(&output.stdout);
+    assert!(plan.contains("the stage before-commit-hook"), "{output:?}");
+    assert!(plan.contains("\"beforeCommit\"") && !plan.contains("commitBeforePreCommitHook"));
+}

@@ -1,0 +1,219 @@
+//! Scenarios that combine nemeses with a workload.
+
+use std::collections::BTreeSet;
+
+use scenarios::combination::{Combination, Support, nemeses, workloads};
+use scenarios::plan::{Act, Action, Arm, Plan, Stage};
+use scenarios::{Overrides, Scenario, find, plan};
+use testkit::{Extent, sweep};
+
+/// The failpoints at which etcd's `tests/robustness/failpoint/gofail.go` panics.
+const ETCD_CRASHES: &str = "beforeCommit afterCommit raftBeforeSave raftAfterSave defragBeforeCopy defragBeforeRename \
+    commitBeforePreCommitHook commitAfterPreCommitHook beforeStartDBTxn afterStartDBTxn beforeWritebackBuf afterWritebackBuf \
+    compactBeforeCommitScheduledCompact compactAfterCommitScheduledCompact compactBeforeSetFinishedCompact \
+    compactAfterSetFinishedCompact compactBeforeCommitBatch compactAfterCommitBatch raftBeforeLeaderSend raftBeforeFollowerSend \
+    raftBeforeApplySnap raftAfterApplySnap raftAfterWALRelease raftBeforeSaveSnap raftAfterSaveSnap applyBeforeOpenSnapshot";
+
+/// Those at which it sleeps.
+const ETCD_SLEEPS: &str = "beforeApplyOneConfChange raftBeforeSave raftAfterSave beforeSendWatchResponse beforeSyncWatchers \
+    beforeMoveVictims beforeProgressIfSync";
+
+fn combination(name: &str) -> Combination {
+    Combination::parse(name).unwrap().unwrap()
+}
+
+fn plan_of(name: &str, seed: u64) -> Plan {
+    plan(&find(name).unwrap(), seed, &Overrides::default()).unwrap()
+}
+
+fn arms(plan: &Plan) -> impl Iterator<Item = &Arm> {
+    plan.steps.iter().filter_map(|step| match &step.action {
+        Action::Arm(arm) => Some(arm),
+        _ => None,
+    })
+}
+
+fn support<'a>(has_stage: &'a dyn Fn(&Stage) -> bool, failpoints: &'a [String]) -> Support<'a> {
+    Support {
+        has_stage,
+        failpoints,
+        has_tls: true,
+        can_shrink: true,
+    }
+}
+
+fn every_combination_is_valid_and_ends_healed(extent: Extent) {
+    let mut combinations = Vec::new();
+    for (index, first) in nemeses().iter().enumerate() {
+        let under_each = workloads().iter();
+        combinations.extend(under_each.map(|workload| Combination::new(&[first], workload)));
+        for (other, second) in nemeses().iter().enumerate().skip(index + 1) {
+            let workload = &workloads()[other % workloads().len()];
+            combinations.push(Combination::new(&[first, second], workload));
+        }
+    }
+    let all: Vec<_> = nemeses().iter().collect();
+    combinations.insert(0, Combination::new(&all, &workloads()[0]));
+    for combination in extent.cases(&combinations, 16) {
+        let name = combination.to_string();
+        let scenario = find(&name).unwrap_or_else(|error| panic!("{name}: {error}"));
+        assert!(
+            scenario.passed_over.is_empty(),
+            "{name}: {:?}",
+            scenario.passed_over
+        );
+        for seed in 0..4 {
+            let plan = plan(&scenario, seed, &Overrides::default()).unwrap();
+            let mut actions = plan.steps.iter().map(|step| step.action.name());
+            let last = actions.rfind(|action| *action != "sleep").unwrap();
+            assert!(["heal", "rolling_restart"].contains(&last), "{name}");
+            assert!(!plan.tests.is_empty(), "{name}");
+        }
+    }
+}
+sweep!(every_combination_is_valid_and_ends_healed);
+
+#[test]
+fn the_nemeses_crash_and_sleep_wherever_etcds_tests_do() {
+    let mut crashes = BTreeSet::new();
+    let mut holds = BTreeSet::new();
+    for nemesis in nemeses() {
+        let plan = plan_of(&format!("{}-under-kv", nemesis.name), 1);
+        for arm in arms(&plan).filter(|arm| arm.stage().is_some()) {
+            let points = if arm.act == Act::Kill {
+                &mut crashes
+            } else {
+                &mut holds
+            };
+            points.extend(arm.point.clone());
+        }
+    }
+    for (expected, count, found) in [(ETCD_CRASHES, 26, crashes), (ETCD_SLEEPS, 7, holds)] {
+        assert_eq!(expected.split_whitespace().count(), count);
+        for point in expected.split_whitespace() {
+            assert!(found.contains(point), "{point}");
+        }
+    }
+}
+
+#[test]
+fn each_stage_is_recognised_by_its_location() {
+    for stage in &scenarios::plan::STAGES {
+        assert_eq!(stage.kill().stage(), Some(stage));
+    }
+}
+
+#[test]
+fn a_second_nemesis_acts_while_the_first_is_active() {
+    let plan = plan_of("pause-and-defrag-under-leases", 1);
+    let mut is_paused = false;
+    let mut defragmentations = 0;
+    for step in &plan.steps {
+        match step.action {
+            Action::Pause { .. } => is_paused = true,
+            Action::Resume { .. } => is_paused = false,
+            Action::Defragment { .. } => {
+                assert!(is_paused);
+                defragmentations += 1;
+            }
+            _ => {}
+        }
+    }
+    assert!(defragmentations > 0 && !is_paused);
+    assert_eq!(plan.cluster.members, 5);
+}
+
+#[test]
+fn the_seed_varies_the_cluster_and_a_long_fault_outlasts_its_timers() {
+    let plans: Vec<_> = (0..24)
+        .map(|seed| plan_of("pause-under-auth", seed))
+        .collect();
+    let values = |of: fn(&Plan) -> u64| plans.iter().map(of).collect::<BTreeSet<_>>().len();
+    assert_eq!(values(|plan| plan.cluster.members.into()), 3);
+    assert_eq!(values(|plan| plan.cluster.tls.into()), 2);
+    assert_eq!(
+        values(|plan| plan.cluster.election_ms / plan.cluster.heartbeat_ms),
+        4
+    );
+    for plan in &plans {
+        let longest_ms = plan
+            .steps
+            .iter()
+            .map(|step| step.after_us / 1000)
+            .max()
+            .unwrap();
+        assert!(longest_ms > 2 * plan.cluster.election_ms);
+        assert!(longest_ms > 1000 * plan.auth_token_ttl().unwrap());
+    }
+}
+
+#[test]
+fn only_the_stages_that_the_store_has_are_armed() {
+    let lacks_hooks = |stage: &Stage| !stage.name.ends_with("-hook");
+    let scenario = combination("crash-commit-under-kv").scenario_for(&support(&lacks_hooks, &[]));
+    let stages = plan(&scenario.unwrap(), 1, &Overrides::default())
+        .unwrap()
+        .stages();
+    assert_eq!(stages.len(), 6);
+    assert!(stages.into_iter().all(lacks_hooks));
+
+    let nothing = support(&|_| false, &[]);
+    let why = |name, members| combination(name).why_unfit(&nothing, members);
+    assert!(
+        why("crash-commit-under-kv", 3)
+            .unwrap()
+            .contains("crash-commit needs failpoints")
+    );
+    assert!(why("crash-other-under-kv", 3).unwrap().contains("+gofail"));
+    assert!(why("partition-under-kv", 1).unwrap().contains("3 members"));
+    // A kill can fall back to a defragmentation that is in flight.
+    assert_eq!(why("crash-defrag-under-kv", 3), None);
+}
+
+#[test]
+fn a_failpoint_without_a_stage_is_tried() {
+    let failpoints = ["beforeCommit", "brandNew", "walBeforeSync"].map(str::to_owned);
+    let scenario =
+        combination("crash-other-under-kv").scenario_for(&support(&|_| true, &failpoints));
+    let plan = plan(&scenario.unwrap(), 1, &Overrides::default()).unwrap();
+    let tried: Vec<_> = arms(&plan).filter_map(|arm| arm.point.as_deref()).collect();
+    assert_eq!(tried, ["brandNew", "walBeforeSync"]);
+}
+
+#[test]
+fn only_the_unchanged_file_is_the_combination() {
+    let text = find("pause-under-leases").unwrap().text;
+    let of = |text: &str| Combination::of(&Scenario::parse("mine.toml", text).unwrap());
+    assert!(of(&text).is_some());
+    assert!(of(&text.replace("keys = 6", "keys = 7")).is_none());
+}
+
+#[test]
+fn a_misspelled_name_gets_a_suggestion() {
+    for (name, hint) in [
+        (
+            "puase-under-kv",
+            "unknown nemesis \"puase\"; did you mean \"pause\"?",
+        ),
+        (
+            "pause-under-lease",
+            "unknown workload \"lease\"; did you mean \"leases\"?",
+        ),
+    ] {
+        let error = find(name).unwrap_err().to_string();
+        assert!(error.contains(hint), "{error}");
+    }
+}
+
+#[test]
+fn the_faults_repeat_in_a_long_run() {
+    let overrides = Overrides {
+        time_ms: Some(120_000),
+        ..Overrides::default()
+    };
+    for nemesis in nemeses().iter().filter(|nemesis| nemesis.name != "upgrade") {
+        let scenario = find(&format!("{}-under-auth", nemesis.name)).unwrap();
+        let plan = plan(&scenario, 1, &overrides).unwrap();
+        assert!(!plan.rounds.is_empty(), "{}", nemesis.name);
+    }
+}
