@@ -143,7 +143,7 @@ fn the_seed_varies_the_cluster_and_a_long_fault_outlasts_its_timers() {
             .max()
             .unwrap();
         assert!(longest_ms > 2 * plan.cluster.election_ms);
-        assert!(longest_ms > 1000 * plan.auth_token_ttl().unwrap());
+        assert!(longest_ms > 1000 * u64::from(plan.auth_token_ttl().unwrap()));
     }
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use checker::history::{Purpose, StatusResponse, words};
-use scenarios::plan::{Event, Target, When};
+use scenarios::plan::{Event, StoreKind, Target, When};
 use tokio::time::sleep;
 
 use super::Nemesis;
@@ -17,6 +17,9 @@ const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const FILES_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 const CRASH_POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// What etcd logs instead of compacting its Raft log, for 30 s after it has sent a snapshot.
+const COMPACTION_POSTPONED: &str = "skip compaction since there is an inflight snapshot";
 
 impl Nemesis {
     pub async fn wait(&self, when: &When) -> anyhow::Result<()> {
@@ -170,13 +173,17 @@ impl Nemesis {
         loop {
             let leader = self.admin.leader(super::STEP_LIMIT).await?;
             let (mut tail, mut first_index) = (cluster.log_tail(&leader).await?, 0);
+            let mut postponed_at = 0;
             while let Some(status) = self
                 .status_of(&leader)
                 .await?
                 .filter(|status| status.leader == status.header.member_id)
             {
                 tail.each_line(|line| {
-                    first_index = first_index.max(first_index_in(line).unwrap_or(0))
+                    first_index = first_index.max(first_index_in(line).unwrap_or(0));
+                    if line.contains(COMPACTION_POSTPONED) {
+                        postponed_at = status.raft_applied_index;
+                    }
                 })?;
                 let last = match cluster.last_entry(member).await {
                     Some((_, index)) => Some(index),
@@ -186,7 +193,7 @@ impl Nemesis {
                         .map(|status| status.raft_index),
                 };
                 if last.is_some_and(|last| {
-                    last + 1 < first_index.max(self.compacted_by(&leader, &status))
+                    last + 1 < first_index.max(self.compacted_by(&leader, &status, postponed_at))
                 }) {
                     return Ok(());
                 }
@@ -197,8 +204,9 @@ impl Nemesis {
     }
 
     /// An index up to which a member has certainly compacted its log in memory. Since 3.6, etcd does that every 100
-    /// entries, and logs it only at debug level (`snapshotIfNeededAndCompactRaftLog`).
-    fn compacted_by(&self, member: &str, status: &StatusResponse) -> u64 {
+    /// entries, and logs it only at debug level (`snapshotIfNeededAndCompactRaftLog`). `postponed_at` is its
+    /// applied index when it was last seen to postpone that. The embedded store logs every compaction.
+    fn compacted_by(&self, member: &str, status: &StatusResponse, postponed_at: u64) -> u64 {
         let plan = &self.admin.cluster().options().plan;
         let is_frequent = status
             .version
@@ -209,6 +217,10 @@ impl Nemesis {
         } else {
             plan.snapshot_count
         };
+        if self.store == StoreKind::Embedded || status.raft_applied_index <= postponed_at + interval
+        {
+            return 0;
+        }
         let default = if plan.shrink {
             scenarios::workloads::CATCH_UP_ENTRIES.into()
         } else {
