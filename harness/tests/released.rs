@@ -185,7 +185,7 @@ fn runs_of_earlier_releases_are_served_from_any_subdirectory() {
     };
     let list = get("/");
     assert!(
-        list.contains("11 runs") && !list.contains("was interrupted"),
+        list.contains("12 runs") && !list.contains("was interrupted"),
         "{list}"
     );
     assert!(list.contains("The embedded store passed tiny."), "{list}");

@@ -163,6 +163,18 @@ pub(crate) fn locations(plan: &Plan, spans: &[FaultSpan<'_>], action: &str) -> B
     names.collect()
 }
 
+/// The stages at which the plan requires a hit, since they have a fault to themselves and no fallback.
+pub(crate) fn required_stages(plan: &Plan) -> impl Iterator<Item = String> {
+    plan.steps.iter().filter_map(|step| match &step.action {
+        Action::Arm(arm)
+            if !arm.optional && arm.act != Act::Report && arm.kill_stage().is_none() =>
+        {
+            (arm.stage()?.name == arm.fault).then(|| arm.fault.clone())
+        }
+        _ => None,
+    })
+}
+
 /// Where an armed fault fired in `hit`, such as `in backend.defragdb`.
 pub(crate) fn describe_place(hit: &FaultSpan<'_>, arm: &Arm) -> String {
     let (preposition, place) = place_with_preposition(hit, arm);

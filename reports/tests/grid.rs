@@ -56,7 +56,9 @@ fn the_page_names_each_outcome_and_links_to_kept_runs() {
     for word in ["passed", "known", "inconclusive", "skipped"] {
         assert!(grid.contains(&format!(">{word}</span>")), "{word}: {grid}");
     }
-    assert!(grid.contains(">violated</a>") && grid.contains("href=\"defrag-crash/1/report.html\""));
+    assert!(
+        grid.contains(">violated</a>") && grid.contains("href=\"./defrag-crash/1/report.html\"")
+    );
     assert!(grid.contains("not reached on etcd 3.4.23: after-rename, beforePublishing."));
     assert!(rest.contains("steady") && !rest.contains("-under-"));
 }

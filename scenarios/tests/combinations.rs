@@ -39,6 +39,7 @@ fn support<'a>(has_stage: &'a dyn Fn(&Stage) -> bool, failpoints: &'a [String]) 
         failpoints,
         has_tls: true,
         can_shrink: true,
+        has_catch_up_flag: true,
     }
 }
 
@@ -166,6 +167,11 @@ fn only_the_stages_that_the_store_has_are_armed() {
     );
     assert!(why("crash-other-under-kv", 3).unwrap().contains("+gofail"));
     assert!(why("partition-under-kv", 1).unwrap().contains("3 members"));
+    assert!(
+        why("kill-and-pause-under-kv", 1)
+            .unwrap()
+            .contains("3 members")
+    );
     // A kill can fall back to a defragmentation that is in flight.
     assert_eq!(why("crash-defrag-under-kv", 3), None);
 }

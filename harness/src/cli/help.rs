@@ -38,12 +38,12 @@ const UPLOAD: &str = "upload upload-command upload-timeout";
 #[rustfmt::skip]
 const FLAG_HEADINGS: &[(&str, &str, &str)] = &[
     ("run", "Store", "store without releases bug etcd-arg"),
-    ("run", "Scenario", "for members set tls crash-states"),
+    ("run", "Scenario", "nemesis workload for members set tls crash-states"),
     ("run", "Runs", "seed runs jobs first-port dry-run"),
     ("run", "Results", "expect known out json keep-data"),
     ("run", "Running cluster", CONNECTION),
     ("run", "Running cluster", "key-prefix allow-cluster-wide write-budget"),
-    ("ci", "What to test", "suite store against bug"),
+    ("ci", "What to test", "suite nemesis workload store against bug"),
     ("ci", "Runs", "runs for jobs shard seed"),
     ("ci", "Results", "strict known out artifact json"),
     ("ci", "Uploads", UPLOAD),

@@ -355,7 +355,9 @@ mod tests {
             if !is_command {
                 continue;
             }
-            let words = shlex::split(&line).unwrap_or_else(|| panic!("{line}"));
+            let mut words = shlex::split(&line).unwrap_or_else(|| panic!("{line}"));
+            // The shell takes a redirection.
+            words.truncate(words.iter().take_while(|word| *word != ">").count());
             if let Err(error) = Cli::try_parse_from(words) {
                 panic!("{line}: {error}");
             }

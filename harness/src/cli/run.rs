@@ -51,12 +51,12 @@ The seed determines the plan: the same requests and faults at the same planned t
 deterministic, so the interleaving may differ between runs of the same plan.";
 
 #[derive(Debug, ClapArgs)]
-#[command(mut_arg("endpoints", |arg| arg
+#[command(mut_arg("workload", |arg| arg.requires("nemesis")), mut_arg("endpoints", |arg| arg
     .help("Test a cluster that is already running, through these client URLs (docs/remote-clusters.md)")
     .conflicts_with_all(["store", "members", "etcd_args", "releases", "tls", "bug", "keep_data", "jobs", "dry_run"])))]
 pub(super) struct Args {
     /// Scenarios by name (see `gauntlet list`), or paths of scenario files.
-    #[arg(required_unless_present = "nemesis", conflicts_with_all = ["nemesis", "workload"])]
+    #[arg(required_unless_present_any = ["nemesis", "workload"], conflicts_with_all = ["nemesis", "workload"])]
     scenarios: Vec<String>,
     #[command(flatten)]
     combination: CombinationArgs,

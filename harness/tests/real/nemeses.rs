@@ -28,7 +28,7 @@ fn flags_that_select_nothing_are_rejected() {
             "run --nemesis pause --workload lease",
             "did you mean \"leases\"?",
         ),
-        ("run --workload leases", "required"),
+        ("run --workload leases", "--nemesis <NAMES>"),
         ("run steady --nemesis pause", "cannot be used with"),
         ("ci --nemesis pause", "add --suite explore"),
         ("list --nemesis pause --workload kv,auth", "one workload"),

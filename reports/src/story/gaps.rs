@@ -57,6 +57,16 @@ pub(super) fn of_records(report: &Report<'_>) -> Vec<String> {
     gaps
 }
 
+/// Names the failpoints that were armed in vain. A stage that is missed has a fallback, or makes the run inconclusive.
+pub(super) fn of_failpoints(plan: &Plan, missed: &[String]) -> Option<String> {
+    let stages = plan.stages();
+    let failpoints = missed
+        .iter()
+        .filter(|name| stages.iter().all(|stage| stage.name != *name));
+    let names: Vec<_> = failpoints.map(|name| printable(name)).collect();
+    (!names.is_empty()).then(|| format!("failpoints that were not reached ({})", names.join(", ")))
+}
+
 fn describe_never_held(functions: &[String]) -> String {
     let mut names: Vec<_> = (functions.iter().take(FUNCTIONS_MAX))
         .map(|function| printable(function))

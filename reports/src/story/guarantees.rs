@@ -6,14 +6,14 @@
 use checker::history::FaultAction;
 use checker::history::words::verb;
 use checker::judge::DefectiveMember;
-use checker::verdict::{CheckReport, Finding, FindingKind, Guarantee, Judgement, Verdict};
+use checker::verdict::{CheckReport, Exit, Finding, FindingKind, Guarantee, Judgement, Verdict};
 use serde::{Deserialize, Serialize};
 
 use super::{
     Blame, Crash, DatabaseEvidence, FailedStep, Proof, Story, crashes, failed_steps, proof,
     sentence,
 };
-use crate::faults::locations;
+use crate::faults::{locations, required_stages};
 use crate::grouped;
 use crate::recorded::Recorded;
 
@@ -91,7 +91,13 @@ impl Guarantees {
         let mut guarantees = Self::of(judgement);
         guarantees.crashes = crashes::Locator::new(recorded).crashes();
         let plan = recorded.report.plan;
-        let reached = locations(plan, &recorded.faults, FaultAction::Hit.name());
+        let mut reached = locations(plan, &recorded.faults, FaultAction::Hit.name());
+        if recorded.segment.is_some()
+            && [Exit::Holds, Exit::Known].contains(&Exit::of(judgement.exit))
+        {
+            // The hits may be in earlier segments. Without them, the run would be inconclusive.
+            reached.extend(required_stages(plan));
+        }
         let armed = locations(plan, &recorded.faults, "arm");
         guarantees.missed = armed.difference(&reached).cloned().collect();
         guarantees.reached = reached.into_iter().collect();

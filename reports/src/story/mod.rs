@@ -177,6 +177,9 @@ impl Story {
             ..Self::by_verdict(&effective_plan(report), judgement)
         };
         story.not_covered.splice(..0, gaps::of_records(report));
+        story
+            .not_covered
+            .extend(gaps::of_failpoints(report.plan, &story.guarantees.missed));
         if let Some(violation) = Violation::of(&recorded, databases) {
             let logs = files.map_or(&[][..], |files| &files.logs);
             story.sentence = sentence::broken(&recorded, &violation);

@@ -41,10 +41,10 @@ pub fn html(suite: &Suite) -> String {
             @for problem in suite.all_problems() { p.note { (problem.message) } }
             @for (title, dir) in suite.findings() { (finding(suite, title, dir)) }
             @for cell in suite.surprises() { (surprise(suite, cell)) }
+            @for grid in &grids { (grid.html()) }
             (known_bugs(suite))
             @for exit in rows::allowed_exits(suite) { p.note { "Allowed exit in " (exit) } }
             (not_covered(suite))
-            @for grid in &grids { (grid.html()) }
             @if grids.is_empty() || !rows.is_empty() { (table(suite, &rows)) }
             @if suite.cells.iter().any(|cell| !cell.not_checked().is_empty()) {
                 p.small { "* Partly checked: see “Not covered” above the table." }

@@ -18,6 +18,9 @@ use crate::{Error, Scenario};
 const BEFORE_WORKLOAD: &str = "-under-";
 const BETWEEN_NEMESES: &str = "-and-";
 
+/// The flag that shortens the retained log. In releases that lack it, `shrink` has the same effect.
+pub const CATCH_UP_FLAG: &str = "--snapshot-catchup-entries=30";
+
 /// A failpoint of etcd that is not a stage. It stands for all of them if the store is not known.
 const EXAMPLE_FAILPOINT: &str = "raftBeforeAdvance";
 
@@ -86,6 +89,7 @@ pub struct Support<'a> {
     pub failpoints: &'a [String],
     pub has_tls: bool,
     pub can_shrink: bool,
+    pub has_catch_up_flag: bool,
 }
 
 impl Nemesis {
@@ -223,6 +227,9 @@ impl Combination {
 
     /// Why a nemesis could not act at all on this store, in a cluster of this size.
     pub fn why_unfit(&self, support: &Support<'_>, members: u32) -> Option<String> {
+        if self.overlaps() && members < 3 {
+            return Some("several nemeses need 3 members".into());
+        }
         self.nemeses.iter().find_map(|nemesis| {
             let needed = nemesis.episodes.iter().map(|episode| episode.members).max();
             let need = if let Some(needed) = needed.filter(|needed| *needed > members as usize) {
@@ -253,6 +260,7 @@ impl Combination {
             failpoints: &[EXAMPLE_FAILPOINT.to_owned()],
             has_tls: true,
             can_shrink: true,
+            has_catch_up_flag: true,
         })
     }
 
@@ -279,6 +287,10 @@ impl Combination {
         }
         if !support.can_shrink {
             merge(&mut fields, toml! { cluster = { shrink = false } });
+        } else if !support.has_catch_up_flag
+            && let Some(flags) = fields["cluster"]["flags"].as_array_mut()
+        {
+            flags.retain(|flag| flag.as_str() != Some(CATCH_UP_FLAG));
         }
 
         let names: Vec<_> = self.nemeses.iter().map(|nemesis| nemesis.name).collect();
@@ -293,10 +305,15 @@ impl Combination {
         nemeses.flat_map(|nemesis| nemesis.episodes.iter().copied())
     }
 
+    /// Whether faults are active on several members at once.
+    fn overlaps(&self) -> bool {
+        let nemeses = self.nemeses.iter();
+        nemeses.filter(|nemesis| !nemesis.is_upgrade()).count() > 1
+    }
+
     /// The numbers of members from which the seed chooses. Overlapping faults need five, to leave a quorum.
     fn cluster_sizes(&self) -> Vec<i64> {
-        let overlapping = self.nemeses.iter().filter(|nemesis| !nemesis.is_upgrade());
-        if overlapping.count() > 1 {
+        if self.overlaps() {
             vec![5]
         } else if self.episodes().any(|episode| episode.members > 1) {
             vec![3, 3, 3, 3, 3, 5]

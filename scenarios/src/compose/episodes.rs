@@ -45,6 +45,8 @@ pub(super) struct Episode {
     pub(super) probability: Option<f64>,
     /// The fewest members that it needs.
     pub(super) members: usize,
+    /// Whether the cluster may be unable to perform another episode meanwhile.
+    pub(super) is_innermost: bool,
     /// The fields that it adds to the scenario.
     pub(super) fields: Table,
     /// If set, the episode arms a fault at the stages of this operation, and its steps follow from `act`.

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use toml::{Table, Value, toml};
 
-use super::episodes::{Occurrence, Placement};
+use super::episodes::{Episode, Occurrence, Placement};
 
 /// Arranges the faults of each nemesis in groups of steps. `meanwhile` are the workload's steps.
 pub(super) fn arrange(by_nemesis: Vec<Vec<Occurrence>>, meanwhile: &[Table]) -> Vec<Vec<Table>> {
@@ -80,11 +80,25 @@ fn in_pairs(by_nemesis: &[Vec<Occurrence>]) -> Vec<Vec<Table>> {
             *left = left.saturating_sub(1);
             fault
         });
-        let takes_turn = pair[0].episode.lasts() && groups.len() % 2 == 0;
-        if pair[1].episode.lasts() && !takes_turn {
+        if groups.len() % 2 == 1 {
             pair.reverse();
         }
+        pair.sort_by_key(|fault| nesting(fault.episode));
         groups.push(overlap(pair[0], pair[1]));
+    }
+}
+
+/// Of two episodes, the one with the lower number is the outer one.
+fn nesting(episode: &Episode) -> u8 {
+    if episode.adds_member() {
+        // A new member waits for a long time if a peer does not respond.
+        0
+    } else if episode.is_innermost {
+        3
+    } else if episode.lasts() {
+        1
+    } else {
+        2
     }
 }
 
@@ -103,8 +117,7 @@ fn overlap(outer: &Occurrence, inner: &Occurrence) -> Vec<Table> {
     }
     // The outer fault may have hit the leader. A follower is never the same member, and does not wait for an election.
     let mut inner = inner.clone();
-    let needs_leader =
-        inner.episode.has_stages() || inner.episode.adds_member() || inner.episode.is_for_leader();
+    let needs_leader = inner.episode.has_stages() || inner.episode.is_for_leader();
     if needs_leader {
         steps.push(wait_for_traffic());
     } else {

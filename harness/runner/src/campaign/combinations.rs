@@ -1,7 +1,8 @@
 //! Fits a combination of nemeses and a workload to a store, and varies it in a suite.
 
+use install::Spelling;
 use scenarios::Scenario;
-use scenarios::combination::{Combination, Support, workloads};
+use scenarios::combination::{CATCH_UP_FLAG, Combination, Support, workloads};
 use scenarios::plan::{Stage, StoreKind};
 use scenarios::stores::Feature;
 use scenarios::stream::Stream;
@@ -42,6 +43,9 @@ impl Cell<'_> {
             has_tls: !self.subject.without.lacks(Feature::Tls),
             can_shrink: store.kind == StoreKind::Etcd
                 && Capability::Syscalls.probe_once(&options.launcher).is_ok(),
+            has_catch_up_flag: programs()
+                .filter_map(|program| program.arguments.flag_set())
+                .all(|flags| !matches!(flags.spell(CATCH_UP_FLAG), Spelling::TooNew)),
         };
         let members = whole.plan.cluster.members;
         let fitted = match combination.why_unfit(&support, members) {

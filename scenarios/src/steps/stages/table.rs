@@ -149,7 +149,7 @@ pub static STAGES: [Stage; 40] = [
     Stage {
         name: "before-writeback",
         operation: StagedOperation::Commit,
-        phrase: "before it made a write visible to reads",
+        phrase: "before making a write visible to reads",
         symbol: &["backend.(*txWriteBuffer).writeback"],
         point: "beforeWritebackBuf",
         ..DEFAULT
@@ -157,7 +157,7 @@ pub static STAGES: [Stage; 40] = [
     Stage {
         name: "after-writeback",
         operation: StagedOperation::Commit,
-        phrase: "after it made a write visible to reads",
+        phrase: "after making a write visible to reads",
         symbol: &["backend.(*txWriteBuffer).writeback"],
         edge: Edge::Return,
         point: "afterWritebackBuf",
@@ -166,7 +166,7 @@ pub static STAGES: [Stage; 40] = [
     Stage {
         name: "before-commit-hook",
         operation: StagedOperation::Commit,
-        phrase: "before it added the consistent index to a commit",
+        phrase: "before adding the consistent index to a commit",
         symbol: &[
             "(*BackendHooks).OnPreCommitUnsafe",
             "(*backendHooks).OnPreCommitUnsafe",
@@ -177,7 +177,7 @@ pub static STAGES: [Stage; 40] = [
     Stage {
         name: "after-commit-hook",
         operation: StagedOperation::Commit,
-        phrase: "after it added the consistent index to a commit",
+        phrase: "after adding the consistent index to a commit",
         symbol: &[
             "(*BackendHooks).OnPreCommitUnsafe",
             "(*backendHooks).OnPreCommitUnsafe",
@@ -189,7 +189,7 @@ pub static STAGES: [Stage; 40] = [
     Stage {
         name: "before-commit",
         operation: StagedOperation::Commit,
-        phrase: "before a commit of its database",
+        phrase: "before a commit of the database",
         symbol: &["bbolt.(*Tx).Commit"],
         called_from: Some("backend.(*batchTx).commit"),
         point: "beforeCommit",
@@ -198,7 +198,7 @@ pub static STAGES: [Stage; 40] = [
     Stage {
         name: "after-commit",
         operation: StagedOperation::Commit,
-        phrase: "after a commit of its database",
+        phrase: "after a commit of the database",
         symbol: &["bbolt.(*Tx).Commit"],
         edge: Edge::Return,
         called_from: Some("backend.(*batchTx).commit"),
@@ -208,7 +208,7 @@ pub static STAGES: [Stage; 40] = [
     Stage {
         name: "before-begin",
         operation: StagedOperation::Commit,
-        phrase: "before it began a database transaction",
+        phrase: "before beginning a database transaction",
         symbol: &["backend.(*backend).unsafeBegin"],
         point: "beforeStartDBTxn",
         ..DEFAULT
@@ -216,7 +216,7 @@ pub static STAGES: [Stage; 40] = [
     Stage {
         name: "after-begin",
         operation: StagedOperation::Commit,
-        phrase: "after it began a database transaction",
+        phrase: "after beginning a database transaction",
         symbol: &["backend.(*backend).unsafeBegin"],
         edge: Edge::Return,
         point: "afterStartDBTxn",
@@ -225,7 +225,7 @@ pub static STAGES: [Stage; 40] = [
     Stage {
         name: "before-save",
         operation: StagedOperation::Wal,
-        phrase: "before a write to its WAL",
+        phrase: "before a write to the WAL",
         symbol: &["wal.(*WAL).Save"],
         point: "raftBeforeSave",
         ..DEFAULT
@@ -233,7 +233,7 @@ pub static STAGES: [Stage; 40] = [
     Stage {
         name: "after-save",
         operation: StagedOperation::Wal,
-        phrase: "after a write to its WAL",
+        phrase: "after a write to the WAL",
         symbol: &["wal.(*WAL).Save"],
         edge: Edge::Return,
         point: "raftAfterSave",
@@ -242,7 +242,7 @@ pub static STAGES: [Stage; 40] = [
     Stage {
         name: "before-leader-send",
         operation: StagedOperation::Send,
-        phrase: "before it sent messages as the leader",
+        phrase: "before sending messages as the leader",
         target: "leader",
         symbol: &["(*raftNode).processMessages"],
         point: "raftBeforeLeaderSend",
@@ -251,7 +251,7 @@ pub static STAGES: [Stage; 40] = [
     Stage {
         name: "before-follower-send",
         operation: StagedOperation::Send,
-        phrase: "before it sent messages as a follower",
+        phrase: "before sending messages as a follower",
         target: "follower",
         symbol: &["rafthttp.(*Transport).Send"],
         point: "raftBeforeFollowerSend",
@@ -260,7 +260,7 @@ pub static STAGES: [Stage; 40] = [
     Stage {
         name: "before-write",
         operation: StagedOperation::Apply,
-        phrase: "before it wrote an entry's keys",
+        phrase: "before writing an entry's keys",
         symbol: &["mvcc.(*watchableStore).Write"],
         point: "applyBeforeData",
         ..DEFAULT
@@ -268,7 +268,7 @@ pub static STAGES: [Stage; 40] = [
     Stage {
         name: "before-conf-change",
         operation: StagedOperation::MemberUpdate,
-        phrase: "before it applied a membership change",
+        phrase: "before applying a membership change",
         symbol: &["(*EtcdServer).applyConfChange"],
         point: "beforeApplyOneConfChange",
         ..DEFAULT
@@ -276,7 +276,7 @@ pub static STAGES: [Stage; 40] = [
     Stage {
         name: "before-schedule",
         operation: StagedOperation::Compact,
-        phrase: "before it committed a compaction's revision",
+        phrase: "before committing a compaction's revision",
         symbol: &["backend.(*backend).ForceCommit"],
         called_from: Some("mvcc.(*store).updateCompactRev"),
         point: "compactBeforeCommitScheduledCompact",
@@ -285,7 +285,7 @@ pub static STAGES: [Stage; 40] = [
     Stage {
         name: "after-schedule",
         operation: StagedOperation::Compact,
-        phrase: "after it committed a compaction's revision",
+        phrase: "after committing a compaction's revision",
         symbol: &["backend.(*backend).ForceCommit"],
         edge: Edge::Return,
         called_from: Some("mvcc.(*store).updateCompactRev"),
@@ -295,7 +295,7 @@ pub static STAGES: [Stage; 40] = [
     Stage {
         name: "before-batch",
         operation: StagedOperation::Compact,
-        phrase: "before it committed a compaction's batch",
+        phrase: "before committing a compaction's batch",
         symbol: &["backend.(*backend).ForceCommit"],
         called_from: Some(COMPACTION),
         point: "compactBeforeCommitBatch",
@@ -304,7 +304,7 @@ pub static STAGES: [Stage; 40] = [
     Stage {
         name: "after-batch",
         operation: StagedOperation::Compact,
-        phrase: "after it committed a compaction's batch",
+        phrase: "after committing a compaction's batch",
         symbol: &["backend.(*backend).ForceCommit"],
         edge: Edge::Return,
         called_from: Some(COMPACTION),
@@ -315,7 +315,7 @@ pub static STAGES: [Stage; 40] = [
     Stage {
         name: "before-finish",
         operation: StagedOperation::Compact,
-        phrase: "before it marked a compaction as finished",
+        phrase: "before marking a compaction as finished",
         symbol: &["mvcc.UnsafeSetFinishedCompact", COMPACTION],
         edge: Edge::Return,
         point: "compactBeforeSetFinishedCompact",
@@ -324,7 +324,7 @@ pub static STAGES: [Stage; 40] = [
     Stage {
         name: "after-finish",
         operation: StagedOperation::Compact,
-        phrase: "after it marked a compaction as finished",
+        phrase: "after marking a compaction as finished",
         symbol: &[COMPACTION],
         edge: Edge::Return,
         point: "compactAfterSetFinishedCompact",
@@ -333,7 +333,7 @@ pub static STAGES: [Stage; 40] = [
     Stage {
         name: "before-save-snapshot",
         operation: StagedOperation::CatchUp,
-        phrase: "before it saved the leader's snapshot",
+        phrase: "before saving the leader's snapshot",
         target: "follower",
         symbol: &["(*storage).SaveSnap"],
         called_from: Some(RAFT_LOOP),
@@ -343,7 +343,7 @@ pub static STAGES: [Stage; 40] = [
     Stage {
         name: "after-save-snapshot",
         operation: StagedOperation::CatchUp,
-        phrase: "after it saved the leader's snapshot",
+        phrase: "after saving the leader's snapshot",
         target: "follower",
         symbol: &["(*storage).SaveSnap"],
         edge: Edge::Return,
@@ -375,7 +375,7 @@ pub static STAGES: [Stage; 40] = [
     Stage {
         name: "after-release-wal",
         operation: StagedOperation::CatchUp,
-        phrase: "after it released its WAL for the leader's snapshot",
+        phrase: "after releasing the WAL for the leader's snapshot",
         target: "follower",
         symbol: &["(*storage).Release"],
         edge: Edge::Return,
@@ -386,7 +386,7 @@ pub static STAGES: [Stage; 40] = [
     Stage {
         name: "before-open-snapshot",
         operation: StagedOperation::CatchUp,
-        phrase: "before it opened the leader's database",
+        phrase: "before opening the leader's database",
         target: "follower",
         symbol: &[
             "storage.OpenSnapshotBackend",
@@ -399,7 +399,7 @@ pub static STAGES: [Stage; 40] = [
     Stage {
         name: "before-send-events",
         operation: StagedOperation::Watch,
-        phrase: "before it sent a watch response",
+        phrase: "before sending a watch response",
         symbol: &["grpc.(*serverStream).SendMsg"],
         called_from: Some("v3rpc.(*serverWatchStream).sendLoop"),
         point: "beforeSendWatchResponse",
@@ -408,7 +408,7 @@ pub static STAGES: [Stage; 40] = [
     Stage {
         name: "before-sync-watchers",
         operation: StagedOperation::Watch,
-        phrase: "before it let watches catch up",
+        phrase: "before letting watches catch up",
         symbol: &["mvcc.(*watchableStore).syncWatchers"],
         point: "beforeSyncWatchers",
         ..DEFAULT
@@ -424,7 +424,7 @@ pub static STAGES: [Stage; 40] = [
     Stage {
         name: "before-move-victims",
         operation: StagedOperation::BlockedWatch,
-        phrase: "before it retried blocked watches",
+        phrase: "before retrying blocked watches",
         symbol: &["mvcc.(*watchableStore).moveVictims"],
         point: "beforeMoveVictims",
         ..DEFAULT
