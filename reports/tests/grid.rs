@@ -60,7 +60,8 @@ fn the_page_names_each_outcome_and_links_to_kept_runs() {
         grid.contains(">violated</a>") && grid.contains("href=\"./defrag-crash/1/report.html\"")
     );
     assert!(grid.contains("not reached on etcd 3.4.23: after-rename, beforePublishing."));
-    assert!(rest.contains("steady") && !rest.contains("-under-"));
+    let (_, others) = rest.split_once("<table").unwrap();
+    assert!(others.contains("steady") && !others.contains("-under-"));
 }
 
 #[test]
