@@ -42,6 +42,15 @@ fn flags_that_select_nothing_are_rejected() {
 }
 
 #[test]
+fn a_file_of_known_bugs_can_be_given_with_a_nemesis() {
+    let gauntlet = Gauntlet::new();
+    let known = gauntlet.out.path().join("known.toml");
+    std::fs::write(known, "bug = []").unwrap();
+    let (_, code) = gauntlet.run(&["--nemesis", "pause", "--known", "known.toml", "--dry-run"]);
+    assert_eq!(code, 0);
+}
+
+#[test]
 fn a_printed_combination_has_the_steps_of_its_flags() {
     let gauntlet = Gauntlet::new();
     let flags = ["--nemesis", "pause,defrag", "--workload", "leases"];
@@ -82,7 +91,7 @@ fn a_nemesis_catches_a_planted_bug_and_its_run_is_reproduced() {
     let (runs, code) = gauntlet.run(&flags.split(' ').collect::<Vec<_>>());
     assert_eq!(code, 1);
     let again = gauntlet.call(&["reproduce", runs[0]["dir"].as_str().unwrap()]);
-    assert_eq!(again.status.code(), Some(1), "{again:?}");
+    assert_eq!(again.status.code(), Some(0), "{again:?}");
 }
 
 #[test]

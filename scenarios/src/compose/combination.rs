@@ -64,7 +64,7 @@ pub fn workloads() -> &'static [Workload] {
 pub fn nemeses() -> &'static [Nemesis] {
     static NEMESES: LazyLock<Vec<Nemesis>> = LazyLock::new(|| {
         let mut nemeses: Vec<Nemesis> = Vec::new();
-        for episode in episodes::all() {
+        for episode in episodes::listed() {
             let Some(name) = episode.nemesis.as_deref() else {
                 continue;
             };

@@ -120,8 +120,10 @@ pub(super) struct Occurrence {
     pub(super) failpoint: Option<String>,
 }
 
-/// Every episode, in the order of the table.
-pub(super) fn all() -> &'static [Episode] {
+/// The rows of `faults.toml`, in order.
+///
+/// Unlike [`all`], this plans no scenario, so it can be called before a user's known bugs are loaded.
+pub(super) fn listed() -> &'static [Episode] {
     static EPISODES: LazyLock<Vec<Episode>> = LazyLock::new(|| {
         let file: FaultFile = toml::from_str(include_str!("faults.toml"))
             .unwrap_or_else(|error| panic!("faults.toml: {error}"));
@@ -132,16 +134,22 @@ pub(super) fn all() -> &'static [Episode] {
                 episode.add_stage_steps(provocation.cloned().unwrap_or_default());
             }
         }
-        let others = ACTIONS.iter().filter(|action| {
-            action.after.is_none()
-                && LEFT_OUT.split_whitespace().all(|name| name != action.name)
-                && episodes.iter().all(|episode| episode.name != action.name)
-        });
-        let others: Vec<_> = others.map(default_episode).collect();
-        episodes.extend(others);
         episodes
     });
     &EPISODES
+}
+
+/// The listed episodes, followed by those of the other actions.
+pub(super) fn all() -> impl Iterator<Item = &'static Episode> + Clone {
+    static OTHERS: LazyLock<Vec<Episode>> = LazyLock::new(|| {
+        let others = ACTIONS.iter().filter(|action| {
+            action.after.is_none()
+                && LEFT_OUT.split_whitespace().all(|name| name != action.name)
+                && listed().iter().all(|episode| episode.name != action.name)
+        });
+        others.map(default_episode).collect()
+    });
+    listed().iter().chain(OTHERS.iter())
 }
 
 fn default_episode(action: &'static About) -> Episode {

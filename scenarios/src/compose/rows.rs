@@ -162,7 +162,6 @@ pub fn rows() -> &'static [Row] {
         });
         // The others depend on the store.
         let episodes = episodes::all()
-            .iter()
             .filter(|episode| episode.placement != Placement::Around && !episode.per_failpoint);
         let steps = episodes.map(|episode| Row {
             name: format!("step:{}", episode.name),
