@@ -111,7 +111,7 @@ fn overlap(outer: &Occurrence, inner: &Occurrence) -> Vec<Table> {
     if may_hit_all(&outer) {
         outer.role = "leader".into();
     }
-    let [mut steps, close] = outer.steps();
+    let [mut steps, mut close] = outer.steps();
     if let (false, Some(operation)) = (outer.episode.lasts(), steps.last_mut()) {
         operation.insert("background".into(), true.into());
     }
@@ -123,7 +123,12 @@ fn overlap(outer: &Occurrence, inner: &Occurrence) -> Vec<Table> {
     } else {
         inner.role = "follower".into();
     }
-    steps.extend(inner.steps().concat());
-    steps.extend(close);
-    steps
+    let inner = inner.steps().concat();
+    // An inner fault that heals every link also ends an outer network fault.
+    let heals_network = |step: &Table| step["do"].as_str() == Some("heal_network");
+    let heals_all = |step: &Table| heals_network(step) && step["target"].as_str() == Some("all");
+    if inner.iter().any(heals_all) {
+        close.retain(|step| !heals_network(step));
+    }
+    [steps, inner, close].concat()
 }
