@@ -185,9 +185,10 @@ impl Nemesis {
                         postponed_at = status.raft_applied_index;
                     }
                 })?;
+                // The embedded store's WAL has another format, so it appears to have no entries.
                 let last = match cluster.last_entry(member).await {
-                    Some((_, index)) => Some(index),
-                    None => self
+                    Some((_, index @ 1..)) => Some(index),
+                    _ => self
                         .status_of(member)
                         .await?
                         .map(|status| status.raft_index),
