@@ -176,7 +176,7 @@ impl Explainer<'_, '_> {
                 let kind = finding_kind(difference.kind);
                 (kind, difference.key.as_ref(), difference.field())
             }
-            Reason::Overwrites(shown) => (FindingKind::LostWrite, Some(&shown.kv.key), ""),
+            Reason::Overwrites(_) => (FindingKind::LostWrite, None, ""),
             Reason::Refused(_) => (FindingKind::WrongSuccess, None, ""),
             Reason::NoEffect => (FindingKind::NoEffect, None, ""),
             Reason::Effect => (FindingKind::NoRevision, None, ""),
@@ -189,7 +189,11 @@ impl Explainer<'_, '_> {
             Reason::Answer(difference, part, _) => (*part, difference.answered.key_value()),
             _ => (None, None),
         };
-        finding.kind = Some(self.kind_in(kind, accused, key, wrong, field));
+        finding.kind = Some(match why {
+            // Here `op` is the write that another response lacks, so its request says nothing about the fault.
+            Reason::Overwrites(_) => Kind::new(kind),
+            _ => self.kind_in(kind, accused, key, wrong, field),
+        });
         let stale = match why {
             Reason::Overwrites(shown) => Some(shown.op),
             Reason::Answer(difference, ..) => {

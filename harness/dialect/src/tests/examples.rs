@@ -155,6 +155,24 @@ fn a_write_without_a_response_can_fill_any_gap() {
 }
 
 #[test]
+fn a_read_that_lacks_a_write_has_one_signature_whatever_the_write_was() {
+    let signature = Signature {
+        what: vec!["lost-write".into()],
+        ..Signature::default()
+    };
+    for (request, response) in [(delete("k/a"), deleted(3, 1)), (put("k/a", "2"), put_at(3))] {
+        let mut history = Builder::default();
+        history.op((0, 10), 1, put("k/a", "1"), put_at(2));
+        history.op((20, 40), 1, request, response);
+        history.op((21, 30), 3, put("k/b", "1"), put_at(4));
+        history.op((31, 39), 2, get("k/a"), got(4, &[kv("k/a", "1", 2, 2, 1)]));
+        let findings = check(&recorded(history.records), &[GAPS], Linearizable).findings;
+        assert_eq!(findings.len(), 1, "{findings:#?}");
+        assert!(signature.describes(&findings[0]), "{findings:#?}");
+    }
+}
+
+#[test]
 fn outdated_responses_have_kinds_by_harm_and_a_stale_list_comes_first() {
     let (mut history, [old, b, _]) = puts_with_gaps();
     history.op(
