@@ -57,9 +57,7 @@ pub(super) fn main(
     };
     if args.scenarios.is_empty() {
         required = args.suite.scenarios_for(&builds[..1]);
-        if args.suite == SuiteName::Explore {
-            required.extend(args.suite.combinations(&args.combination)?);
-        }
+        required.extend(args.suite.combinations(&args.combination)?);
         optional = SuiteName::Full.scenarios();
         optional.retain(|scenario| required.iter().all(|other| other.name != scenario.name));
     }
