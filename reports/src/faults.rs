@@ -175,7 +175,7 @@ pub(crate) fn required_stages(plan: &Plan) -> impl Iterator<Item = String> {
     })
 }
 
-/// Where an armed fault fired in `hit`, such as `in backend.defragdb`.
+/// Describes the location at which an armed fault fired in `hit`, such as `in backend.defragdb`.
 pub(crate) fn describe_place(hit: &FaultSpan<'_>, arm: &Arm) -> String {
     let (preposition, place) = place_with_preposition(hit, arm);
     format!("{preposition} {place}")

@@ -14,7 +14,7 @@ const ETCD_CRASHES: &str = "beforeCommit afterCommit raftBeforeSave raftAfterSav
     compactAfterSetFinishedCompact compactBeforeCommitBatch compactAfterCommitBatch raftBeforeLeaderSend raftBeforeFollowerSend \
     raftBeforeApplySnap raftAfterApplySnap raftAfterWALRelease raftBeforeSaveSnap raftAfterSaveSnap applyBeforeOpenSnapshot";
 
-/// Those at which it sleeps.
+/// The failpoints at which etcd's robustness tests sleep.
 const ETCD_SLEEPS: &str = "beforeApplyOneConfChange raftBeforeSave raftAfterSave beforeSendWatchResponse beforeSyncWatchers \
     beforeMoveVictims beforeProgressIfSync";
 

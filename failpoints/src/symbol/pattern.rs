@@ -98,12 +98,12 @@ impl<'a> Pattern<'a> {
     }
 
     pub(super) fn matches(&self, full: &str) -> bool {
-        let last = match self.name.derived {
-            "" => self.base.last(),
-            _ => self.derived.last(),
+        // A binary has about 100,000 names, so parse only the few that have the end of the pattern's function name.
+        let is_candidate = |last: &&str| match self.name.derived {
+            "" => full.ends_with(last),
+            _ => full.contains(last),
         };
-        // A binary has about 100,000 names, so parse only the few that end like the pattern.
-        if !last.is_some_and(|last| full.ends_with(last)) {
+        if !self.base.last().is_some_and(is_candidate) {
             return false;
         }
         let name = Name::new(full);

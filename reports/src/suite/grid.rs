@@ -35,7 +35,7 @@ pub(super) fn grids(suite: &Suite) -> impl Iterator<Item = Grid<'_>> {
     grids.filter(|grid| !grid.rows.is_empty())
 }
 
-/// What a cell of the grid says.
+/// The label of a cell in the grid.
 fn word(outcome: Outcome) -> &'static str {
     match outcome {
         Outcome::New => "violated",

@@ -82,7 +82,7 @@ pub fn nemeses() -> &'static [Nemesis] {
     &NEMESES
 }
 
-/// What a store and a machine support. A combination's scenario omits the rest.
+/// The features that a store and a machine support. A combination's scenario omits the rest.
 pub struct Support<'a> {
     pub has_stage: &'a dyn Fn(&Stage) -> bool,
     /// All failpoints of the store.

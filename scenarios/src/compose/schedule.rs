@@ -27,7 +27,7 @@ pub(super) fn arrange(by_nemesis: Vec<Vec<Occurrence>>, meanwhile: &[Table]) -> 
         groups.insert(0, open);
         groups.push(close);
     }
-    // What the last fault left behind must meet some traffic too.
+    // The state after the last fault must meet some traffic too.
     groups.push(vec![
         wait_for_traffic(),
         toml! { do = "sleep" after = "700 ms" },

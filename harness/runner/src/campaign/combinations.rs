@@ -82,7 +82,7 @@ impl Cell<'_> {
     }
 }
 
-/// What makes the runs of a suite's combination differ from those of the others. With equal seeds, all would have the same cluster.
+/// The seed offset and the mixed-version form of one combination in a suite. With equal seeds, all would have the same cluster.
 #[derive(Default)]
 pub(super) struct Variation {
     seed_offset: u64,

@@ -37,7 +37,8 @@ use crate::cluster::launcher::launcher;
 use crate::cluster::{Program, Unfit, check_faults};
 use crate::run::progress::Progress;
 use crate::run::{
-    Interrupted, RunOptions, RunSummary, capabilities, footprint, run as run_plan, run_unreported,
+    Interrupted, RunOptions, RunSummary, capabilities, footprint, run as run_plan,
+    run_reporting_failure, run_unreported,
 };
 use crate::subject::{self, Subject};
 use crate::system::capacity::{Capacity, SAMPLE, has_disk_space};
@@ -312,6 +313,13 @@ impl PreparedRun {
             run_unreported(&self.plan, &self.options, progress),
             progress,
         )
+    }
+
+    /// Like [`run`](Self::run), for a suite, which deletes the directory of a run that passes.
+    fn run_in_suite(&self) -> anyhow::Result<Outcome> {
+        let progress = Progress::new("", true);
+        let run = run_reporting_failure(&self.plan, &self.options, &progress);
+        self.complete(run, &progress)
     }
 
     fn complete(

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use checker::known::Target;
 use checker::run::Run;
-use checker::verdict::{Judgement, Verdict};
+use checker::verdict::{Exit, Judgement, Verdict};
 use measure::Measurements;
 use reports::test_result::{self, TestResult};
 use reports::{MemberFiles, Report, SealedSegments, Story, focus};
@@ -69,6 +69,18 @@ impl<'a> Judged<'a> {
     pub fn write(self, typed: bool) -> anyhow::Result<(Judgement, Story)> {
         output::check_in(self.stored.dir, &PAGES)?;
         let story = self.write_pages(&self.write_verdict()?, typed)?;
+        Ok((self.judgement, story))
+    }
+
+    /// Like [`Self::write`], but only summarizes a pass, for callers that delete its directory.
+    pub(crate) fn write_unless_passed(self, typed: bool) -> anyhow::Result<(Judgement, Story)> {
+        if Exit::of(self.judgement.exit) != Exit::Holds {
+            return self.write(typed);
+        }
+        let story = self.with_story(false, |report, mut story, _, _| {
+            command::complete(&mut story, report, typed);
+            Ok(story)
+        })?;
         Ok((self.judgement, story))
     }
 

@@ -18,7 +18,7 @@ const FILES_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 const CRASH_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// What etcd logs instead of compacting its Raft log, for 30 s after it has sent a snapshot.
+/// The message that etcd logs instead of compacting its Raft log, for 30 s after it has sent a snapshot.
 const COMPACTION_POSTPONED: &str = "skip compaction since there is an inflight snapshot";
 
 impl Nemesis {

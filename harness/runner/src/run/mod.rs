@@ -117,6 +117,21 @@ pub(crate) async fn run_unreported(
     run_and_judge(plan, options, progress, Box::new(judge)).await
 }
 
+/// Like [`run`], but writes no results for a pass.
+pub(crate) async fn run_reporting_failure(
+    plan: &Plan,
+    options: &RunOptions,
+    progress: &Progress,
+) -> anyhow::Result<RunSummary> {
+    let typed = options.typed;
+    let judge = move |dir: &Path| {
+        StoredRun::as_stored(dir)?
+            .judge()?
+            .write_unless_passed(typed)
+    };
+    run_and_judge(plan, options, progress, Box::new(judge)).await
+}
+
 /// Checks a run directory and writes the results.
 type Judge = Box<dyn FnOnce(&Path) -> anyhow::Result<(Judgement, Story)> + Send>;
 

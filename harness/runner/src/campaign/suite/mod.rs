@@ -27,7 +27,7 @@ use crate::campaign::exit_code::exit_of;
 use crate::campaign::shard::Shard;
 use crate::campaign::upload::Uploader;
 use crate::campaign::{Cell, Jobs, Outcome, PreparedRun, run, tidy, typed_time};
-use crate::run::progress::{Progress, log_interval, spinner};
+use crate::run::progress::{log_interval, spinner};
 use crate::run::{Interrupted, remove_data};
 use crate::subject::{self, EMBEDDED, Subject};
 use crate::system::console::{causes, errln};
@@ -65,7 +65,7 @@ pub struct Work<'a> {
     pub uploader: &'a mut Uploader,
 }
 
-/// What a suite does besides running each scenario with consecutive seeds.
+/// The additional runs of a suite, besides running each scenario with consecutive seeds.
 #[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Extra {
@@ -415,7 +415,7 @@ fn outcome_of(cell: &Cell<'_>) -> anyhow::Result<Outcome> {
             let time = typed_time(Duration::from_millis(time_ms));
             ready.plan.typed = vec![cell.scenario.argument().into(), time];
         }
-        ready.run(&Progress::new("", true))
+        ready.run_in_suite()
     });
     match outcome {
         Err(error) if !error.is::<Interrupted>() => Ok(Outcome {
