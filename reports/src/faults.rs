@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use checker::history::{FaultAction, FaultPhase, FaultRecord};
-use checker::run::Run;
+use checker::history::{FaultAction, HitKind, StepOutcome};
+use checker::run::{RecordedStep, Run};
 use scenarios::plan::{Act, Action, Arm, Edge, Place, Plan, about};
 
 /// The action name that is recorded for a skipped fault, such as a fault on watches when clients have none open.
@@ -20,30 +20,13 @@ pub(crate) struct FaultSpan<'a> {
     pub(crate) ended: Option<u64>,
     /// When the step's effect ended: the resume for a pause, the heal for a network cut.
     pub(crate) until: u64,
-    pub(crate) state: FaultState,
-    pub(crate) details: Vec<&'a str>,
+    pub(crate) outcome: StepOutcome,
+    pub(crate) links: Vec<(String, String)>,
+    pub(crate) hit: Option<HitKind>,
+    pub(crate) file: Option<String>,
+    pub(crate) detail: &'a str,
     /// What an armed fault did when it fired, such as `killed in backend.defragdb`.
     pub(crate) trigger: Option<String>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FaultState {
-    Done,
-    Skipped,
-    Failed,
-    /// The step started, but its end was not recorded.
-    Open,
-}
-
-impl FaultState {
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Done => "done",
-            Self::Skipped => "skipped",
-            Self::Failed => "failed",
-            Self::Open => "no end recorded",
-        }
-    }
 }
 
 impl FaultSpan<'_> {
@@ -53,16 +36,25 @@ impl FaultSpan<'_> {
 
     /// A step that follows another, such as a restart, ends a fault and is not one itself.
     pub(crate) fn is_fault(&self) -> bool {
-        about(self.action).is_some_and(|action| !action.quiet && action.after.is_none())
+        self.outcome != StepOutcome::NoEffect
+            && about(self.action).is_some_and(|action| !action.quiet && action.after.is_none())
     }
 
     /// Whether the step acted on the cluster, rather than waiting or being skipped.
     pub(crate) fn was_done(&self) -> bool {
-        self.state != FaultState::Skipped
+        !matches!(self.outcome, StepOutcome::Skipped | StepOutcome::NoEffect)
             && !matches!(
                 self.kind(),
                 Some(FaultAction::Sleep | FaultAction::WaitCaughtUp)
             )
+    }
+
+    /// Whether the step's fault was injected, or may have been.
+    pub(crate) fn is_in_effect(&self) -> bool {
+        matches!(
+            self.outcome,
+            StepOutcome::Done | StepOutcome::Interrupted | StepOutcome::Open
+        )
     }
 
     /// Describes the step briefly, for example `kill m2`.
@@ -75,59 +67,23 @@ impl FaultSpan<'_> {
     }
 }
 
-/// Pairs the start and end records of each step. A fault that no later step undoes lasts until `healed`.
-pub(crate) fn spans(faults: &[FaultRecord], healed: u64) -> Vec<FaultSpan<'_>> {
-    let mut spans: Vec<FaultSpan<'_>> = Vec::new();
-    for record in faults {
-        let FaultRecord::Fault {
-            step,
-            at,
-            action,
-            targets,
-            phase,
-            detail,
-        } = record
-        else {
-            continue;
-        };
-        let open = spans
-            .iter()
-            .rposition(|span| span.step == *step && span.state == FaultState::Open)
-            // A fault can fire before the step that arms it has ended.
-            .filter(|_| action != FaultAction::Hit.name());
-        let index = open.unwrap_or_else(|| {
-            spans.push(FaultSpan {
-                step: *step,
-                action,
-                targets,
-                from: *at,
-                ended: None,
-                until: *at,
-                state: FaultState::Open,
-                details: Vec::new(),
-                trigger: None,
-            });
-            spans.len() - 1
-        });
-        let span = &mut spans[index];
-        if action == NO_EFFECT {
-            span.action = action;
-        }
-        if !targets.is_empty() {
-            span.targets = targets;
-        }
-        if !detail.is_empty() && !span.details.contains(&detail.as_str()) {
-            span.details.push(detail);
-        }
-        span.state = match phase {
-            FaultPhase::Begin => continue,
-            FaultPhase::End => FaultState::Done,
-            FaultPhase::Skipped => FaultState::Skipped,
-            FaultPhase::Failed => FaultState::Failed,
-        };
-        span.ended = Some(*at);
-        span.until = *at;
-    }
+/// A fault that no later step undoes lasts until `healed`.
+pub(crate) fn spans<'a>(steps: &[RecordedStep<'a>], healed: u64) -> Vec<FaultSpan<'a>> {
+    let to_span = |step: &RecordedStep<'a>| FaultSpan {
+        step: step.index,
+        action: step.action,
+        targets: step.targets,
+        from: step.first_at(),
+        ended: step.ended,
+        until: step.last_at(),
+        outcome: step.outcome,
+        links: step.links.clone(),
+        hit: step.hit,
+        file: step.file.clone(),
+        detail: step.detail,
+        trigger: None,
+    };
+    let mut spans: Vec<_> = steps.iter().map(to_span).collect();
     for index in 0..spans.len() {
         spans[index].until = effect_end(&spans, index, healed);
     }
@@ -181,18 +137,8 @@ pub(crate) fn describe_place(hit: &FaultSpan<'_>, arm: &Arm) -> String {
     format!("{preposition} {place}")
 }
 
-/// Whether a hit was at the fault's failpoint. The tracer's records go on to name a thread, or the end of a hold.
-fn is_at_failpoint(hit: &FaultSpan<'_>, arm: &Arm) -> bool {
-    let prefix = format!("{}: hit ", arm.fault);
-    let mut numbers = hit
-        .details
-        .iter()
-        .filter_map(|detail| detail.strip_prefix(&prefix));
-    arm.point.is_some() && numbers.any(|number| number.parse::<u64>().is_ok())
-}
-
 fn place_with_preposition(hit: &FaultSpan<'_>, arm: &Arm) -> (&'static str, String) {
-    let is_failpoint = is_at_failpoint(hit, arm);
+    let is_failpoint = arm.point.is_some() && hit.hit == Some(HitKind::Failpoint);
     let (preposition, place) = match arm.at.as_ref().filter(|_| !is_failpoint) {
         Some(
             Place::Symbol {
@@ -240,8 +186,8 @@ fn describe_trigger(hit: &FaultSpan<'_>, arm: &Arm) -> String {
 pub(crate) fn count_effective(plan: &Plan, spans: &[FaultSpan<'_>]) -> u64 {
     let took_effect = |span: &&FaultSpan<'_>| match plan.steps.get(span.step).map(|s| &s.action) {
         // The step fails if a member does not start again, after all were killed.
-        Some(Action::PowerCycle { .. }) if span.state == FaultState::Failed => true,
-        _ if span.state != FaultState::Done => false,
+        Some(Action::PowerCycle { .. }) if span.outcome.is_failure() => true,
+        _ if !span.outcome.is_as_planned() || span.outcome == StepOutcome::NoEffect => false,
         None => false,
         Some(Action::Arm(arm)) => {
             matches!(span.kind(), Some(FaultAction::Hit | FaultAction::Kill))
@@ -269,8 +215,8 @@ pub(crate) fn count_effective_since(plan: &Plan, spans: &[FaultSpan<'_>], start:
 fn effect_end(spans: &[FaultSpan<'_>], index: usize, healed: u64) -> u64 {
     let span = &spans[index];
     let own = span.ended.unwrap_or(healed).max(span.from);
-    match (about(span.action).and_then(|row| row.until), span.state) {
-        (Some(undo), FaultState::Done | FaultState::Open) => spans[index + 1..]
+    match about(span.action).and_then(|row| row.until) {
+        Some(undo) if span.is_in_effect() => spans[index + 1..]
             .iter()
             .find(|later| {
                 later.kind() == Some(FaultAction::Heal)
@@ -324,7 +270,7 @@ fn exposure_between<'s, 'a>(
     let is_arm = |span: &FaultSpan<'_>| span.action == "arm";
     let disturbing = spans
         .iter()
-        .filter(|span| span.state == FaultState::Done && span.is_fault())
+        .filter(|span| span.outcome.is_as_planned() && span.is_fault())
         .filter(|span| !is_arm(span) || hits.contains_key(&span.step));
     let interval = |fault: &FaultSpan<'_>| {
         if is_arm(fault) {
@@ -362,7 +308,14 @@ fn count_overlaps(intervals: &[Interval], others: &[Interval]) -> Vec<usize> {
 
 #[cfg(test)]
 mod tests {
+    use checker::history::{FaultPhase, FaultRecord};
+    use checker::run::pair_steps;
+
     use super::*;
+
+    fn spans(records: &[FaultRecord], healed: u64) -> Vec<FaultSpan<'_>> {
+        super::spans(&pair_steps(records, &[]), healed)
+    }
 
     fn fault(step: usize, at: u64, action: &str, phase: FaultPhase) -> FaultRecord {
         FaultRecord::Fault {
@@ -440,7 +393,7 @@ mod tests {
         assert_eq!(spans(&cut, 100)[0].until, 100);
         let open = [fault(0, 10, "defragment", FaultPhase::Begin)];
         assert_eq!(spans(&open, 100)[0].until, 100);
-        assert_eq!(spans(&open, 100)[0].state, FaultState::Open);
+        assert_eq!(spans(&open, 100)[0].outcome, StepOutcome::Open);
         let skipped = [fault(0, 10, "pause", FaultPhase::Skipped)];
         assert_eq!(spans(&skipped, 100)[0].until, 10);
     }

@@ -28,7 +28,7 @@ impl SealedSegments {
 /// Summarises a segment, given its own verdict.
 pub fn summarize_segment(plan: &Plan, run: &Run<'_>, own: &Judgement) -> SegmentSummary {
     let healed = run.phase_at(Phase::Heal).unwrap_or(u64::MAX);
-    let spans = faults::spans(&run.recorded.faults.list, healed);
+    let spans = faults::spans(run.steps(), healed);
     SegmentSummary::of(
         run,
         own,

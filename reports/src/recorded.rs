@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use checker::history::Effect;
 use checker::history::words::{Detail, printable, request};
 use checker::history::{
-    FaultRecord, MemberInfo, ObservationRecord, Phase, ProcessEvent, ProcessEventKind, Purpose,
+    MemberInfo, ObservationRecord, Phase, ProcessEvent, ProcessEventKind, Purpose,
 };
+use checker::run::RecordedStep;
 use checker::run::{Op, Run};
 use checker::verdict::Finding;
 
@@ -25,6 +27,7 @@ pub(crate) struct Recorded<'a> {
     /// The latest membership information on each member.
     pub(crate) known: BTreeMap<&'a str, &'a MemberInfo>,
     pub(crate) notes: Vec<(u64, &'a str)>,
+    pub(crate) effects: Vec<&'a Effect>,
     pub(crate) members: Vec<&'a str>,
     /// The number of this segment, if the run has several.
     pub(crate) segment: Option<u32>,
@@ -48,6 +51,7 @@ impl<'a> Recorded<'a> {
             phases: Vec::new(),
             known: BTreeMap::new(),
             notes: Vec::new(),
+            effects: Vec::new(),
             members: Vec::new(),
             segment: measure::segment_number(run),
             start: measure::segment_start(run),
@@ -63,12 +67,13 @@ impl<'a> Recorded<'a> {
                     recorded.known.extend(members);
                 }
                 ObservationRecord::Note { at, text } => recorded.notes.push((*at, text)),
+                ObservationRecord::Effect(effect) => recorded.effects.push(effect),
                 _ => {}
             }
         }
         recorded.end = recorded.last_moment();
         let healed = run.phase_at(Phase::Heal).unwrap_or(recorded.end);
-        recorded.faults = crate::faults::spans(&run.recorded.faults.list, healed);
+        recorded.faults = crate::faults::spans(run.steps(), healed);
         crate::faults::describe_triggers(report.plan, &mut recorded.faults);
         recorded.members = recorded.member_names();
         recorded
@@ -136,10 +141,7 @@ impl<'a> Recorded<'a> {
         let run = self.run;
         let ops = run.ops.iter().map(|op| op.ret.unwrap_or(op.call));
         let messages = run.watches.iter().flat_map(|watch| &watch.messages);
-        let faults = run.recorded.faults.list.iter().map(|record| match record {
-            FaultRecord::Fault { at, .. } => *at,
-            _ => 0,
-        });
+        let faults = run.steps().iter().map(RecordedStep::last_at);
         let phases = self.phases.iter().map(|(at, _)| *at);
         ops.chain(messages.map(|message| message.at))
             .chain(faults)

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{DefectSymptom, StoredRevisions};
+use super::{DefectSymptom, StepResult, StoredRevisions};
 
 /// Something that happened to one member, or that it was asked to do.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -86,6 +86,22 @@ pub enum EffectKind {
 
     /// The member's log has etcd's `info` lines, and so shows every snapshot that it receives.
     LogsSnapshots,
+    /// A step's record of the same time has this result. The member is the step's first target, or else empty.
+    EndedStep {
+        step: usize,
+        result: StepResult,
+    },
+    /// The member did not serve after a step had altered its files.
+    NotServedOnAlteredFiles {
+        /// What the harness did about it, such as `was removed`.
+        repair: String,
+    },
+    /// The member began to send a snapshot to a peer.
+    SendingSnapshot,
+    /// That transfer completed or failed.
+    StoppedSendingSnapshot,
+    /// The member has all of the snapshot that it began to receive at [`Self::ReceivedSnapshot`].
+    SavedReceivedSnapshot,
 
     /// An effect of a newer format.
     #[serde(other)]

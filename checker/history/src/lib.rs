@@ -48,6 +48,7 @@ mod request;
 mod response;
 mod samples;
 mod segments;
+mod step_result;
 mod stored_revisions;
 mod tagged;
 pub mod words;
@@ -95,6 +96,7 @@ pub use samples::{
     SchedulerSample,
 };
 pub use segments::{Boundary, DroppedWrites, ReplacedVersion, StartLease, StartState};
+pub use step_result::{HitKind, StepOutcome, StepResult};
 pub use stored_revisions::StoredRevisions;
 
 use serde::{Deserialize, Serialize};
@@ -127,6 +129,9 @@ pub const SCHEMA_MAJOR: u32 = 1;
 /// * 1.14: `crashes`, `failed_steps`, `cause`, `before_cause`, `differ_from_replay` and `is_counterexample_unrelated` in
 ///   the story's `guarantees`, `first_defect` and `defect.MEMBER.TIME` in the verdict's `options`, hashes at each final
 ///   revision, and the members' final leases.
+/// * 1.15: the effects `ended_step`, `not_served_on_altered_files`, `sending_snapshot`, `stopped_sending_snapshot` and
+///   `saved_received_snapshot`, `wal.json`, and `trigger`, `observed` and a crash's `role` and `transfer` in the story's
+///   `guarantees`.
 ///
 /// `plan.toml` has its own version. It has rounds from 1.5, `under_test` and `limits` from 1.7, `more_rounds` from 1.8,
 /// and crash states from 1.9. From 1.10 it has the event `writes`, `delay_threads`, `restore_options`,
@@ -136,7 +141,7 @@ pub const SCHEMA_MAJOR: u32 = 1;
 /// `results.json` has its own version too. It has `scope` and `comparison` from 1.1, `lines` and `related` from 1.2,
 /// `not_checked`, `allowance` and `by_design` from 1.3, and `strict_searches` from 1.4. From 1.5, a comparison has
 /// `runs`, `failures`, `time_uses` and `line_counts`.
-pub const SCHEMA_MINOR: u32 = 14;
+pub const SCHEMA_MINOR: u32 = 15;
 
 pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()

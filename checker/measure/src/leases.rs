@@ -8,7 +8,9 @@
 
 use std::collections::HashMap;
 
-use checker::history::{FaultRecord, Request, Response};
+use checker::history::FaultAction;
+use checker::history::{Request, Response};
+use checker::run::RecordedStep;
 use checker::run::{Class, Run};
 
 use crate::machine::MachineDelays;
@@ -44,12 +46,12 @@ fn lifetimes(run: &Run<'_>) -> Vec<Interval> {
     let mut reads: HashMap<&str, (u64, u64)> = HashMap::new();
     let mut lifetimes = Vec::new();
     // A restore grants the leases of its snapshot anew.
-    let restores = Vec::from_iter(run.recorded.faults.list.iter().filter_map(
-        |record| match record {
-            FaultRecord::Fault { at, .. } if record.action()?.replaces_cluster() => Some(*at),
-            _ => None,
-        },
-    ));
+    let restores: Vec<_> = run
+        .steps()
+        .iter()
+        .filter(|step| step.kind().is_some_and(FaultAction::replaces_cluster))
+        .flat_map(RecordedStep::times)
+        .collect();
     for op in ops {
         let ret = op
             .ret

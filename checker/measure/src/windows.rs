@@ -1,8 +1,6 @@
 //! Divides the traffic phase into the periods for which measurements are taken.
 
-use std::collections::BTreeMap;
-
-use checker::history::{FaultAction, FaultPhase, FaultRecord, Phase};
+use checker::history::{FaultAction, Phase};
 use checker::run::Run;
 use serde::{Deserialize, Serialize};
 
@@ -89,43 +87,29 @@ pub(crate) fn traffic_interval(run: &Run<'_>) -> Option<Interval> {
 fn step_windows<'a>(run: &Run<'a>, traffic: Interval) -> Vec<Window<'a>> {
     let mut windows: Vec<Window<'a>> = Vec::new();
     let unchecked = run.unchecked_steps();
-    let mut running = BTreeMap::new();
-    for record in &run.recorded.faults.list {
-        let FaultRecord::Fault {
-            step,
-            at,
-            action,
-            targets,
-            phase,
-            ..
-        } = record
-        else {
+    // The ends are applied last, since the start of the next step cuts a window.
+    let mut ends = Vec::new();
+    for step in run.steps().iter().filter(|step| !is_wait(step.action)) {
+        let Some(began) = step.began.filter(|began| *began >= traffic.from) else {
             continue;
         };
-        // The triggers of an armed fault are recorded under the index of its step.
-        if is_wait(action) || action == FaultAction::Hit.name() || *at < traffic.from {
-            continue;
+        if let Some(previous) = windows.last_mut() {
+            previous.interval = Interval::new(previous.interval.from, began);
         }
-        let key = (*step, action.as_str());
-        if *phase == FaultPhase::Begin {
-            if let Some(previous) = windows.last_mut() {
-                previous.interval = Interval::new(previous.interval.from, *at);
-            }
-            running.insert(key, windows.len());
-            windows.push(Window {
-                step: Some(key),
-                targets,
-                interval: Interval::new(*at, traffic.until),
-                done: None,
-                is_cut: false,
-            });
-        } else if let Some(index) = running.remove(&key) {
-            let window = &mut windows[index];
-            window.done =
-                (*phase == FaultPhase::End && !unchecked.contains_key(step)).then_some(*at);
-            // A background step can outlast the start of the next step.
-            window.interval.until = window.interval.until.max(*at);
-        }
+        windows.push(Window {
+            step: Some((step.index, step.action)),
+            targets: step.targets,
+            interval: Interval::new(began, traffic.until),
+            done: step
+                .completed()
+                .filter(|_| !unchecked.contains_key(&step.index)),
+            is_cut: false,
+        });
+        ends.push(step.ended.unwrap_or(0));
+    }
+    for (window, end) in windows.iter_mut().zip(ends) {
+        // A background step can outlast the start of the next step.
+        window.interval.until = window.interval.until.max(end);
     }
     if let Some(last) = windows.last_mut() {
         last.is_cut = run.boundary().is_some();

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::history::{Cause, FaultAction, FaultRecord, ProcessEvent};
+use crate::history::{Cause, FaultAction, ProcessEvent};
 use crate::run::{Excuse, Members, Part, Run};
 use crate::verdict::FindingKind;
 
@@ -53,19 +53,11 @@ pub(super) fn of_holds(run: &Run<'_>) -> Vec<Excuse<usize>> {
 /// For each step and member whose holds were not measured, the times of the first and the last hit or release.
 fn hit_spans<'a>(run: &Run<'a>) -> BTreeMap<(usize, &'a String), (u64, u64)> {
     let mut spans = BTreeMap::new();
-    for record in &run.recorded.faults.list {
-        if let FaultRecord::Fault {
-            step,
-            at,
-            action,
-            targets,
-            ..
-        } = record
-            && action == FaultAction::Hit.name()
-            && !run.about.undelaying.contains(step)
-        {
-            for member in targets {
-                spans.entry((*step, member)).or_insert((*at, *at)).1 = *at;
+    for step in run.steps() {
+        if step.kind() == Some(FaultAction::Hit) && !run.about.undelaying.contains(&step.index) {
+            let at = step.first_at();
+            for member in step.targets {
+                spans.entry((step.index, member)).or_insert((at, at)).1 = at;
             }
         }
     }

@@ -2,7 +2,9 @@
 //! might have had a new violation.
 
 use super::planned;
-use crate::history::{FaultAction, FaultPhase, FaultRecord, ObservationRecord, Purpose};
+use crate::history::StepOutcome;
+use crate::history::{FaultAction, ObservationRecord, Purpose};
+use crate::run::RecordedStep;
 use crate::run::{Names, Run};
 use crate::verdict::{CheckReport, Guarantee, Judgement, Verdict};
 
@@ -28,7 +30,7 @@ pub(crate) fn shows_damage(check: &CheckReport) -> bool {
 
 /// The value of [`early_end`] for a run whose checks have these results. Known bugs have `damaged` these members.
 pub(super) fn find(run: &Run<'_>, checks: &[CheckReport], damaged: &Names) -> Option<String> {
-    if let Some(why) = run.recorded.faults.list.iter().find_map(skipped_rest) {
+    if let Some(why) = run.steps().iter().find_map(skipped_rest) {
         return Some(why.to_owned());
     }
     let is_hang = |record: &ObservationRecord| matches!(record, ObservationRecord::Hang(_));
@@ -50,34 +52,19 @@ pub(super) fn find(run: &Run<'_>, checks: &[CheckReport], damaged: &Names) -> Op
 }
 
 /// The runner's reason, if it recorded that it skipped the rest of the run.
-fn skipped_rest(record: &FaultRecord) -> Option<&str> {
+fn skipped_rest<'a>(step: &RecordedStep<'a>) -> Option<&'a str> {
     use FaultAction::{FailedStart, Heal, Run, Traffic};
-    let FaultRecord::Fault {
-        action,
-        phase: FaultPhase::Skipped,
-        detail,
-        ..
-    } = record
-    else {
-        return None;
-    };
-    matches!(
-        FaultAction::from_name(action)?,
-        Run | Traffic | Heal | FailedStart
-    )
-    .then_some(detail)
+    let is_rest = matches!(step.kind()?, Run | Traffic | Heal | FailedStart);
+    (is_rest && step.outcome == StepOutcome::Skipped).then_some(step.detail)
 }
 
 /// When a step first failed, or an expectation was first not met. The runner skips all later expectations.
 fn first_failure(run: &Run<'_>) -> Option<u64> {
-    let failed = run.all_faults().filter_map(|record| match record {
-        FaultRecord::Fault {
-            at,
-            phase: FaultPhase::Failed,
-            ..
-        } => Some(*at),
-        _ => None,
-    });
+    let failed = run
+        .steps()
+        .iter()
+        .filter(|step| step.outcome.is_failure())
+        .map(RecordedStep::last_at);
     let observations = run.recorded.observations.list.iter();
     let unmet = observations.filter_map(|record| match record {
         ObservationRecord::Expectation(expectation) if !expectation.met => Some(expectation.at),
@@ -91,8 +78,9 @@ fn skips_expectation_beyond(run: &Run<'_>, damaged: &Names) -> bool {
         return false;
     };
     let skipped = run.unchecked_steps();
-    run.recorded.faults.list.iter().any(|record| {
-        matches!(record, FaultRecord::Fault { step, at, targets, .. }
-            if *at >= failed_at && skipped.contains_key(step) && !targets.iter().all(|name| damaged.contains(name)))
+    run.steps().iter().any(|step| {
+        step.last_at() >= failed_at
+            && skipped.contains_key(&step.index)
+            && !step.targets.iter().all(|name| damaged.contains(name))
     })
 }

@@ -21,7 +21,7 @@
 use super::mixed_restore;
 use super::planned::flipped;
 use crate::checks::allowed;
-use crate::history::{FaultAction, FaultRecord, FileChange, How};
+use crate::history::{FaultAction, FileChange, How};
 use crate::known::{BugExcuse, Excuse, Members, Part, Violation, involved, with_copies};
 use crate::linearizable::{DROPPED_WRITE, has_stray_event};
 use crate::run::{Damage, Run};
@@ -209,26 +209,18 @@ fn of_flipped_bits(run: &Run<'_>, member: &str, since: u64) -> Vec<Excuse<Cause>
 }
 
 fn last_corruption(run: &Run<'_>, member: &str) -> Option<u64> {
-    run.all_faults().rev().find_map(|record| match record {
-        FaultRecord::Fault {
-            at,
-            action,
-            targets,
-            ..
-        } if action == "corrupt_value" && targets.iter().any(|target| target == member) => {
-            Some(*at)
-        }
-        _ => None,
-    })
+    let last = run
+        .all_steps()
+        .rfind(|step| step.action == "corrupt_value" && step.has_target(member))?;
+    Some(last.last_at())
 }
 
 /// Whether more than a value may be damaged. Entries that one member loses from its WAL can be lost to all.
 fn may_have_flipped_wal(run: &Run<'_>, member: &str) -> bool {
-    run.all_faults().any(|record| {
-        matches!(record, FaultRecord::Fault { step, action, targets, .. }
-            if run.about.flips.contains(step)
-                && action != "corrupt_value"
-                && targets.iter().any(|target| target == member))
+    run.all_steps().any(|step| {
+        run.about.flips.contains(&step.index)
+            && step.action != "corrupt_value"
+            && step.has_target(member)
     })
 }
 

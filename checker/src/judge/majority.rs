@@ -3,7 +3,8 @@
 //! If members disagree, checks blame the minority. But members that crash together can suffer the same damage, and then
 //! outvote a member to which nothing happened. Such a violation stands, but names no faulty member, as after a tie.
 
-use crate::history::{FaultRecord, ProcessEventKind};
+use crate::history::ProcessEventKind;
+use crate::run::RecordedStep;
 use crate::run::{Names, Run};
 use crate::verdict::{CheckReport, Finding, FindingKind, Guarantee};
 
@@ -60,23 +61,15 @@ fn is_outvoted_by_restarted(run: &Run<'_>, finding: &Finding) -> bool {
             event.member == member && event.at < seen && event.event != ProcessEventKind::Started
         })
     };
-    let is_own_fault = |record: &FaultRecord| match record {
-        FaultRecord::Fault {
-            at,
-            action,
-            targets,
-            ..
-        } => {
-            *at < seen
-                && !HARMLESS.contains(&action.as_str())
-                && targets.len() < members.len()
-                && targets.iter().any(|target| is_blamed(target))
-        }
-        _ => false,
+    let is_own_fault = |step: &RecordedStep<'_>| {
+        step.first_at() < seen
+            && !HARMLESS.contains(&step.action)
+            && step.targets.len() < members.len()
+            && step.targets.iter().any(|target| is_blamed(target))
     };
     members.len() > finding.odd.len()
         && members
             .iter()
             .all(|member| has_exited(member) != is_blamed(member))
-        && !run.all_faults().any(is_own_fault)
+        && !run.all_steps().any(is_own_fault)
 }

@@ -5,9 +5,9 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use crate::history::{
-    FaultAction, FaultPhase, FaultRecord, FileChange, How, ProcessEventKind, Request,
-};
+use crate::history::StepOutcome;
+use crate::history::{FaultAction, FaultRecord, FileChange, How, ProcessEventKind, Request};
+use crate::run::RecordedStep;
 use crate::run::{Class, Run, released};
 use crate::verdict::{Circumstances, Finding, constant_words};
 
@@ -49,39 +49,38 @@ impl StepResults {
         let carried = run.earlier.end.map(|_| run.earlier.open_faults);
         // The first round always starts.
         let mut started = BTreeSet::from_iter(carried.is_none().then_some(0));
-        for (index, record) in run.recorded.faults.list.iter().enumerate() {
-            let FaultRecord::Fault {
-                step,
+        let mut ended: Vec<_> = run
+            .steps()
+            .iter()
+            .filter(|step| step.ended.is_some())
+            .collect();
+        ended.sort_by_key(|step| step.position);
+        for step in ended {
+            let RecordedStep {
+                index,
                 action,
-                phase,
                 detail,
                 ..
-            } = record
-            else {
-                continue;
-            };
-            match phase {
-                FaultPhase::Begin => continue,
-                FaultPhase::Skipped if Some(index) >= carried => {
-                    results.skipped.push(Finding::new(detail, vec![]));
-                }
-                FaultPhase::End | FaultPhase::Skipped => {}
-                FaultPhase::Failed => {
-                    if results.failed.is_empty() {
-                        // Further lines quote the member's log.
-                        let reason = detail.lines().next().unwrap_or_default();
-                        results.first_failure.step.clone_from(action);
-                        results.first_failure.observed = constant_words(reason);
-                    }
-                    let why = format!("step {} ({action}): {detail}", step.saturating_add(1));
-                    results.failed.entry(*step).or_insert(why);
-                }
+            } = *step;
+            let is_skipped = step.outcome == StepOutcome::Skipped;
+            if is_skipped && Some(step.position) >= carried {
+                results.skipped.push(Finding::new(detail, vec![]));
             }
-            results.noted.insert(*step);
+            if step.outcome.is_failure() {
+                if results.failed.is_empty() {
+                    // Further lines quote the member's log.
+                    let reason = detail.lines().next().unwrap_or_default();
+                    action.clone_into(&mut results.first_failure.step);
+                    results.first_failure.observed = constant_words(reason);
+                }
+                let why = format!("step {} ({action}): {detail}", index.saturating_add(1));
+                results.failed.entry(index).or_insert(why);
+            }
+            results.noted.insert(index);
             // A hit, or the lack of one, may refer to a step of an earlier segment.
-            let may_be_late = *phase == FaultPhase::Skipped || action == FaultAction::Hit.name();
-            if *step < run.about.steps && (carried.is_none() || !may_be_late) {
-                started.insert(*step);
+            let may_be_late = is_skipped || step.kind() == Some(FaultAction::Hit);
+            if index < run.about.steps && (carried.is_none() || !may_be_late) {
+                started.insert(index);
             }
         }
         if let (Some(first), Some(last)) = (started.first(), started.last()) {
@@ -228,21 +227,14 @@ pub(super) fn flipped<'a>(run: &Run<'a>) -> BTreeMap<&'a str, u64> {
     let mut damaged = BTreeMap::from_iter(earlier.map(|(member, at)| (member.as_str(), *at)));
     let mut reads = run.file_events();
     reads.retain(|event| event.change == FileChange::ReadFlippedBits);
-    for record in &run.recorded.faults.list {
-        let FaultRecord::Fault {
-            step,
-            at,
-            targets,
-            phase: FaultPhase::Begin,
-            ..
-        } = record
-        else {
+    for step in run.steps() {
+        let Some(began) = step.began else {
             continue;
         };
-        if !run.about.flips.contains(step) {
+        if !run.about.flips.contains(&step.index) {
             continue;
         }
-        for member in targets {
+        for member in step.targets {
             let own = || run.processes().filter(|event| event.member == *member);
             let noted = own().last().is_some_and(|last| {
                 last.event != ProcessEventKind::Started && !last.causes.is_empty()
@@ -255,7 +247,7 @@ pub(super) fn flipped<'a>(run: &Run<'a>) -> BTreeMap<&'a str, u64> {
                     .chain(ended.map(|event| event.at))
                     .min()
             } else {
-                Some(*at)
+                Some(began)
             };
             if let Some(since) = since {
                 let first = damaged.entry(member.as_str()).or_insert(since);
@@ -269,7 +261,7 @@ pub(super) fn flipped<'a>(run: &Run<'a>) -> BTreeMap<&'a str, u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::{Boundary, ObservationRecord};
+    use crate::history::{Boundary, FaultPhase, ObservationRecord};
     use crate::run::{About, Recorded, Records};
     use crate::segments::Carryover;
 

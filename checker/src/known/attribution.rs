@@ -30,7 +30,7 @@ use super::releases::{self, Scope};
 use super::signature::{Signature, SignatureMatch};
 use super::{defects, loss, preconditions};
 use crate::history::words::and;
-use crate::history::{DefectSymptom, FaultPhase, FaultRecord, Phase, Purpose};
+use crate::history::{DefectSymptom, Phase, Purpose};
 use crate::run::{Run, released};
 use crate::verdict::{Finding, FindingKind, Guarantee, Kind, Known};
 
@@ -339,15 +339,7 @@ pub(crate) fn attribute<'b>(
 fn has_begun(run: &Run<'_>) -> bool {
     run.phase_at(Phase::Setup).is_none()
         || run.phase_at(Phase::Traffic).is_some()
-        || run.all_faults().any(|record| {
-            matches!(
-                record,
-                FaultRecord::Fault {
-                    phase: FaultPhase::Begin,
-                    ..
-                }
-            )
-        })
+        || run.all_steps().any(|step| step.began.is_some())
 }
 
 /// The bugs that damaged state in earlier segments of a long run.

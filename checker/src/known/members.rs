@@ -1,7 +1,8 @@
 //! Which members a finding suspects, and which members a cause affects.
 
 use super::preconditions::{AWAY, all_effects, steps};
-use crate::history::{EffectKind, FaultPhase, FaultRecord, Request};
+use crate::history::{EffectKind, Request};
+use crate::run::RecordedStep;
 use crate::run::{Class, Damage, Op, Run, Write};
 pub(crate) use crate::run::{Members, Names};
 use crate::verdict::{Assumption, Finding, FindingKind, Guarantee};
@@ -93,15 +94,11 @@ fn end_at_restores(run: &Run<'_>, all: &mut [Damage]) {
         if all.iter().any(is_copied) {
             continue;
         }
-        let end = run.all_faults().find_map(|record| match record {
-            FaultRecord::Fault {
-                at,
-                action: own,
-                phase: FaultPhase::End,
-                ..
-            } if own == action && *at >= begin => Some(*at),
-            _ => None,
-        });
+        let end = run
+            .all_steps()
+            .filter(|step| step.action == action)
+            .filter_map(RecordedStep::completed)
+            .find(|end| *end >= begin);
         for damage in all.iter_mut().filter(|damage| damage.since < begin) {
             damage.until = damage.until.or(end);
         }

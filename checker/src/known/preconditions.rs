@@ -39,10 +39,7 @@ use self::renewals::renewed_at_deadline;
 use super::members;
 use crate::checks::CarriedWatches;
 use crate::history::words::{and, moment};
-use crate::history::{
-    EffectKind, Event, FaultAction, FaultPhase, FaultRecord, ProcessEvent, ProcessEventKind,
-    Request,
-};
+use crate::history::{EffectKind, Event, FaultAction, ProcessEvent, ProcessEventKind, Request};
 use crate::run::{Class, Damage, Op, OperationId, Run, Watch};
 use crate::verdict::{Finding, FindingKind};
 
@@ -287,16 +284,13 @@ pub(super) fn steps<'r>(
     names: &'r [&str],
     since: u64,
 ) -> impl Iterator<Item = (&'r str, &'r [String], u64)> {
-    let faults = run.all_faults();
-    faults.filter_map(move |fault| match fault {
-        FaultRecord::Fault {
-            at,
-            action,
-            targets,
-            phase: FaultPhase::Begin,
-            ..
-        } if *at >= since && names.contains(&action.as_str()) => Some((&**action, &**targets, *at)),
-        _ => None,
+    run.all_steps().filter_map(move |step| {
+        let began = step.began?;
+        (began >= since && names.contains(&step.action)).then_some((
+            step.action,
+            step.targets,
+            began,
+        ))
     })
 }
 

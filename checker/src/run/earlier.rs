@@ -7,10 +7,12 @@ use std::sync::Arc;
 
 use hashbrown::HashSet;
 
+use super::RecordedStep;
 use super::{MemberRelease, Op, OperationId, Rollbacks, Run};
+use crate::history::FaultAction;
 use crate::history::{
-    Asked, Boundary, Effect, FaultPhase, FaultRecord, MemberInfo, ObservationRecord, ProcessEvent,
-    Purpose, RangeRequest, RangeResponse, Request, Response, StartState,
+    Asked, Boundary, Effect, FaultRecord, MemberInfo, ObservationRecord, ProcessEvent, Purpose,
+    RangeRequest, RangeResponse, Request, Response, StartState,
 };
 use crate::verdict::Judgement;
 
@@ -29,6 +31,8 @@ pub(crate) struct Earlier<'a> {
     /// The precedents that are not also among the open records.
     pub(crate) ops: Vec<Op<'a>>,
     pub(crate) faults: Vec<&'a FaultRecord>,
+    /// The steps of `faults`.
+    pub(crate) steps: Vec<RecordedStep<'a>>,
     /// Also has the open events, to keep them in order.
     pub(crate) processes: &'a [ProcessEvent],
     pub(crate) rosters: &'a [(u64, Vec<MemberInfo>)],
@@ -80,17 +84,17 @@ impl<'a> Run<'a> {
     /// The start and the end of each step that replaced the cluster, alternating. Of earlier segments, only the last.
     pub(crate) fn replacements(&self) -> Vec<u64> {
         let mut bounds = self.earlier.replacement.to_vec();
-        for record in &self.recorded.faults.list {
-            let FaultRecord::Fault { at, phase, .. } = record else {
+        for step in self.steps() {
+            if !step.kind().is_some_and(FaultAction::replaces_cluster) {
                 continue;
-            };
-            let replaces = record
-                .action()
-                .is_some_and(|action| action.replaces_cluster());
-            let is_next = (*phase == FaultPhase::Begin) == bounds.len().is_multiple_of(2);
+            }
+            let is_own = |at: &u64| *at >= self.segment_start();
+            if bounds.len().is_multiple_of(2) {
+                bounds.extend(step.began.filter(is_own));
+            }
             // After a failed step, it is unknown which cluster a member belongs to.
-            if replaces && is_next && *at >= self.segment_start() && *phase != FaultPhase::Failed {
-                bounds.push(*at);
+            if !bounds.len().is_multiple_of(2) && !step.outcome.is_failure() {
+                bounds.extend(step.ended.filter(is_own));
             }
         }
         bounds

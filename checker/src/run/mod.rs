@@ -25,6 +25,7 @@ mod restore;
 mod rollbacks;
 mod roster;
 mod selection;
+mod steps;
 mod swaps;
 mod unmodelled;
 mod until;
@@ -56,6 +57,7 @@ pub use recorded::{Recorded, Records};
 pub(crate) use rollbacks::{Rollbacks, concerns_leases};
 pub use roster::Roster;
 pub(crate) use selection::{RECENT, REMEMBERED, Selection, first_and_last, keep_last};
+pub use steps::{RecordedStep, pair_steps};
 pub(crate) use until::time as time_of;
 pub use watch::Watch;
 pub(crate) use window::{LocalWindows, Window};
@@ -145,6 +147,7 @@ pub struct Run<'a> {
     pub(crate) unjudged_members: Names,
     /// The number of client operations at the start of `ops`.
     traffic: usize,
+    steps: Vec<RecordedStep<'a>>,
     places: HashMap<OperationId, usize>,
     local_windows: OnceLock<LocalWindows>,
     /// Computed when the preconditions of known bugs first need them.

@@ -65,6 +65,7 @@ impl<'a> Run<'a> {
             early_expiry: None,
             unjudged_members: Default::default(),
             traffic,
+            steps: recorded.steps(),
             places,
             ops,
         }

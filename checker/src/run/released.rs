@@ -11,6 +11,7 @@ use crate::history::{
     Cause, CrashStates, Effect, EffectKind, ExpectationOutcome, FaultAction, FaultPhase,
     FaultRecord, FileChange, FileEvent, How, ObservationRecord, ProcessEvent, Uncompared,
 };
+use crate::history::{HitKind, StepOutcome, StepResult};
 
 /// The changes of files that the steps' details describe, before format 1.11.
 pub(super) fn file_events(faults: &[FaultRecord]) -> Vec<FileEvent> {
@@ -45,6 +46,63 @@ pub(super) fn file_events(faults: &[FaultRecord]) -> Vec<FileEvent> {
     events
 }
 
+/// The result of a fault record that has none as data: one before format 1.15, or one whose phase says everything.
+pub(super) fn step_result(action: &str, phase: FaultPhase, detail: &str) -> StepResult {
+    let kind = FaultAction::from_name(action);
+    let is_interrupted = detail.starts_with("a fault interrupted it")
+        || detail.ends_with("exited before it responded");
+    let mut result = StepResult::new(match phase {
+        FaultPhase::Begin => StepOutcome::Open,
+        FaultPhase::End if kind == Some(FaultAction::NoEffect) => StepOutcome::NoEffect,
+        FaultPhase::End if is_interrupted => StepOutcome::Interrupted,
+        FaultPhase::End => StepOutcome::Done,
+        FaultPhase::Skipped => StepOutcome::Skipped,
+        FaultPhase::Failed => StepOutcome::Failed,
+    });
+    match kind {
+        Some(FaultAction::Cut) => result.links = detail.split(", ").flat_map(directions).collect(),
+        Some(FaultAction::Hit) => {
+            let number = detail.rsplit_once(": hit ").map(|(_, number)| number);
+            result.hit = Some(if detail.contains(": held for ") {
+                HitKind::Release
+            } else if number.is_some_and(|number| number.parse::<u64>().is_ok()) {
+                HitKind::Failpoint
+            } else {
+                HitKind::Thread
+            });
+            result.file = detail.split_once(", /").map(|(_, path)| format!("/{path}"));
+        }
+        _ => {}
+    }
+    result
+}
+
+/// The sender and the receiver of each direction of `m1→m2` or `m1↔m2`.
+fn directions(link: &str) -> Vec<(String, String)> {
+    let pairs = match link.split_once('↔') {
+        Some((first, second)) => vec![(first, second), (second, first)],
+        None => link.split_once('→').into_iter().collect(),
+    };
+    pairs
+        .into_iter()
+        .map(|(from, to)| (from.to_owned(), to.to_owned()))
+        .collect()
+}
+
+/// A record's action. The format stores that of a fault without effect in its detail.
+pub(super) fn planned_action<'a>(action: &'a str, detail: &'a str) -> &'a str {
+    if action == FaultAction::NoEffect.name() {
+        FaultAction::name_in_no_effect_detail(detail).unwrap_or(action)
+    } else {
+        action
+    }
+}
+
+/// The repair in a note that a member did not serve on its altered files, before format 1.15.
+pub fn repair_of_altered_files(note: &str) -> Option<(&str, &str)> {
+    note.split_once(" did not serve on its altered files, and ")
+}
+
 /// Whether the run's format has records of effects.
 pub(crate) fn has_effects(run: &Run<'_>) -> bool {
     run.format_minor() >= Some(12)
@@ -61,18 +119,11 @@ pub(crate) fn effects(run: &Run<'_>, recorded: &[Effect]) -> Vec<Effect> {
     if has_effects(run) {
         return effects;
     }
-    for record in run.all_faults() {
-        let FaultRecord::Fault {
-            at,
-            action,
-            targets,
-            phase: FaultPhase::Begin,
-            ..
-        } = record
-        else {
+    for step in run.all_steps() {
+        let (Some(at), targets) = (&step.began, step.targets) else {
             continue;
         };
-        let kind = match action.as_str() {
+        let kind = match step.action {
             "power_loss" => EffectKind::LostPower {
                 names: None,
                 data: None,

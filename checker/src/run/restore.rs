@@ -7,9 +7,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::Recorded;
-use crate::history::{
-    FaultAction, FaultPhase, FaultRecord, FileChange, FileEvent, ObservationRecord, Record,
-};
+use crate::history::{FaultAction, FileChange, FileEvent, ObservationRecord, Record};
 
 /// The times of a request or a watch.
 #[derive(Clone, Copy)]
@@ -34,20 +32,11 @@ impl Restore {
     /// `None` unless a majority was restored. A minority never serves, so it has no history of its own.
     fn of(recorded: &Recorded) -> Option<Self> {
         let (mut backup, mut members) = (None, BTreeMap::new());
-        for record in &recorded.faults.list {
-            let FaultRecord::Fault {
-                at,
-                targets,
-                phase: FaultPhase::End,
-                ..
-            } = record
-            else {
-                continue;
-            };
-            match record.action() {
-                Some(FaultAction::Backup) => backup = Some(*at),
-                Some(FaultAction::RestoreBackup) => {
-                    members.extend(targets.iter().map(|member| (member.clone(), *at)))
+        for step in recorded.steps() {
+            match (step.kind(), step.completed()) {
+                (Some(FaultAction::Backup), Some(at)) => backup = Some(at),
+                (Some(FaultAction::RestoreBackup), Some(at)) => {
+                    members.extend(step.targets.iter().map(|member| (member.clone(), at)))
                 }
                 _ => {}
             }

@@ -10,7 +10,7 @@ use api::errors::is_lease_not_found;
 use serde::{Deserialize, Serialize};
 
 use super::{Class, Op, Run};
-use crate::history::{FaultAction, FaultPhase, FaultRecord, ProcessEventKind, Request};
+use crate::history::{FaultAction, ProcessEventKind, Request};
 
 /// For each part of the state, the start of the first step that may have undone a change of it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,29 +55,12 @@ impl Run<'_> {
 
     /// The steps that began in this segment, each with its time span. A step that has not ended lasts forever.
     fn own_steps(&self) -> impl Iterator<Item = (FaultAction, RangeInclusive<u64>)> {
-        let records = &self.recorded.faults.list;
-        records.iter().enumerate().filter_map(|(index, record)| {
-            let action = record.action()?;
-            let FaultRecord::Fault {
-                step,
-                at: began,
-                phase: FaultPhase::Begin,
-                ..
-            } = record
-            else {
-                return None;
-            };
+        self.steps().iter().filter_map(|step| {
+            let action = step.kind()?;
+            let began = step.began?;
             let is_relevant = action.replaces_cluster() || action == FaultAction::Backup;
-            if !is_relevant || *began < self.segment_start() {
-                return None;
-            }
-            let ended = records[index + 1..].iter().find_map(|later| match later {
-                FaultRecord::Fault {
-                    step: other, at, ..
-                } if other == step => Some(*at),
-                _ => None,
-            });
-            Some((action, *began..=ended.unwrap_or(u64::MAX)))
+            (is_relevant && began >= self.segment_start())
+                .then(|| (action, began..=step.ended.unwrap_or(u64::MAX)))
         })
     }
 

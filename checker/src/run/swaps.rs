@@ -3,25 +3,17 @@
 use std::collections::BTreeMap;
 
 use super::Run;
-use crate::history::{FaultAction, FaultPhase, FaultRecord, ProcessEventKind};
+use crate::history::{FaultAction, ProcessEventKind};
 
 impl Run<'_> {
     /// For each `swap` step that changed members' binary, whether the new binary ever ran: on one of those members, or
     /// on a member that joined later.
     pub fn swaps(&self) -> BTreeMap<usize, bool> {
-        let faults = self.recorded.faults.list.iter();
-        let swaps: Vec<_> = faults
-            .filter_map(|record| match record {
-                FaultRecord::Fault {
-                    step,
-                    at,
-                    action,
-                    targets,
-                    phase: FaultPhase::End,
-                    ..
-                } if action == FaultAction::Swap.name() => Some((*step, *at, targets)),
-                _ => None,
-            })
+        let swaps: Vec<_> = self
+            .steps()
+            .iter()
+            .filter(|step| step.kind() == Some(FaultAction::Swap))
+            .filter_map(|step| Some((step.index, step.completed()?, step.targets)))
             .collect();
         let mut first: BTreeMap<&str, u64> = BTreeMap::new();
         let mut starts = Vec::new();
@@ -31,10 +23,10 @@ impl Run<'_> {
                 starts.push((&event.member, event.at));
             }
         }
-        let ran = |(index, (_, at, targets)): (usize, &(usize, u64, &Vec<String>))| {
+        let ran = |(index, (_, at, targets)): (usize, &(usize, u64, &[String]))| {
             starts.iter().any(|(member, start)| {
                 let later = &swaps[index + 1..];
-                let again = |(_, at, targets): &(usize, u64, &Vec<String>)| {
+                let again = |(_, at, targets): &(usize, u64, &[String])| {
                     at < start && targets.contains(member)
                 };
                 let meant = targets.contains(member) || first[member.as_str()] > *at;

@@ -12,6 +12,7 @@ use crate::history::{
     Effect, FaultRecord, MemberInfo, ObservationRecord, Outcome, ProcessEvent, Record, Response,
 };
 use crate::known;
+use crate::run::pair_steps;
 use crate::run::{
     Earlier, Judged, KeptOp, LocalWindows, MemberRelease, Op, OperationId, REMEMBERED, Rollbacks,
     Run, Selection, State, first_and_last,
@@ -148,6 +149,11 @@ impl Carryover {
             _ => None,
         });
         let ids = ops.iter().map(|op| op.id).chain(returned).chain(asked);
+        let faults: Vec<_> = precedents
+            .faults
+            .iter()
+            .filter(|record| !self.faults.contains(record))
+            .collect();
         Earlier {
             end: Some(&self.start),
             totals: self.totals.as_ref(),
@@ -156,12 +162,8 @@ impl Carryover {
                 until: Some(self.start.at),
             },
             ops,
-            faults: Vec::from_iter(
-                precedents
-                    .faults
-                    .iter()
-                    .filter(|record| !self.faults.contains(record)),
-            ),
+            steps: pair_steps(faults.iter().copied(), &[]),
+            faults,
             processes: &precedents.processes,
             rosters: &precedents.rosters,
             releases: &precedents.releases,

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use crate::history::{FaultAction, FaultPhase, FaultRecord, Phase, Request};
+use crate::history::{FaultAction, Phase, Request};
 use crate::run::{Op, OptionalRule, Run};
 
 /// The first minor version of the run directory in which hunts and `gauntlet test` record Cluster and Alarm calls.
@@ -19,31 +19,35 @@ impl Epoch {
         if start.is_none() {
             return Vec::new();
         }
-        let (mut periods, mut began) = (Vec::new(), 0);
-        for record in &run.recorded.faults.list {
-            let (FaultRecord::Fault { at, phase, .. }, Some(action)) = (record, record.action())
-            else {
+        let mut periods = Vec::new();
+        let mut last_start = 0;
+        for step in run.steps() {
+            let Some(action) = step.kind() else {
                 continue;
             };
             let replaces = action.replaces_cluster();
-            if *at < run.segment_start() || !replaces && !action.changes_membership() {
+            if !replaces && !action.changes_membership() {
                 continue;
             }
-            match phase {
-                FaultPhase::Begin => {
-                    began = *at;
-                    periods.extend(start.take_if(|_| replaces).map(|start| start..*at));
-                }
-                FaultPhase::Failed => horizon = horizon.min(began),
+            let is_own = |at: &u64| *at >= run.segment_start();
+            let began = step.began.filter(is_own);
+            if let Some(began) = began {
+                last_start = began;
+                periods.extend(start.take_if(|_| replaces).map(|start| start..began));
+            }
+            let Some(ended) = step.ended.filter(is_own) else {
+                continue;
+            };
+            if step.outcome.is_failure() {
+                horizon = horizon.min(last_start);
+            } else if action == FaultAction::RestoreBackup && step.outcome.is_as_planned() {
                 // The members get new IDs, which are known once the harness has listed them.
-                FaultPhase::End if action == FaultAction::RestoreBackup => {
-                    start = run
-                        .rosters()
-                        .map(|(listed, _)| listed)
-                        .find(|listed| listed > at);
-                }
-                FaultPhase::End | FaultPhase::Skipped if replaces => start = start.or(Some(*at)),
-                FaultPhase::End | FaultPhase::Skipped => {}
+                start = run
+                    .rosters()
+                    .map(|(listed, _)| listed)
+                    .find(|listed| *listed > ended);
+            } else if replaces {
+                start = start.or(Some(ended));
             }
         }
         periods.extend(start.map(|start| start..u64::MAX));

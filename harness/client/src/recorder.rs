@@ -16,6 +16,7 @@ use checker::history::{
     Asked, ErrorOrigin, FaultPhase, FaultRecord, Invoke, ObservationRecord, Outcome, Page, Purpose,
     RangeResponse, Record, Request, Response, Return, WatchDelivery, WatchResponse,
 };
+use checker::history::{Effect, EffectKind, StepResult};
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{debug, trace};
 
@@ -341,6 +342,31 @@ impl Recorder {
             detail: detail.into(),
         };
         self.queue(QueueEntry::Fault(record)).await
+    }
+
+    /// Records the end of a step, or a hit, both as data and in words.
+    #[doc(hidden)]
+    pub async fn end_step(
+        &self,
+        step: usize,
+        action: &str,
+        targets: &[String],
+        result: StepResult,
+        detail: impl Into<String>,
+    ) -> Result<(), RecorderGone> {
+        let at = self.clock.now();
+        let record = FaultRecord::Fault {
+            step,
+            at,
+            action: action.to_owned(),
+            targets: targets.to_vec(),
+            phase: result.outcome.phase(),
+            detail: detail.into(),
+        };
+        self.queue(QueueEntry::Fault(record)).await?;
+        let member = targets.first().map_or("", String::as_str);
+        let effect = Effect::new(at, member, EffectKind::EndedStep { step, result });
+        self.observe(ObservationRecord::Effect(effect)).await
     }
 
     /// Records an observation that is not a request.

@@ -5,10 +5,11 @@
 //! and the second for the new one. Later revisions are lowered to follow them, and every other gap stays a violation.
 
 use checker::history::{
-    Asked, ErrorOrigin, FaultAction, FaultRecord, FileChange, FileEvent, ObservationRecord,
-    Outcome, Purpose, PutRequest, Request,
+    Asked, ErrorOrigin, FaultAction, FileChange, FileEvent, ObservationRecord, Outcome, Purpose,
+    PutRequest, Request,
 };
 use checker::run::Recorded;
+use checker::run::RecordedStep;
 use serde::{Deserialize, Serialize};
 
 use crate::revisions::visit;
@@ -70,15 +71,18 @@ fn renumber(revision: i64, bumps: &[Bump]) -> i64 {
 /// The earliest time at which a member can have had the new revision. Members that are restored one at a time get it
 /// before the bump is recorded, but not before the backup.
 fn start(recorded: &Recorded, event: &FileEvent) -> u64 {
-    let mut earlier = recorded.faults.list.iter().rev();
-    let snapshot = earlier.find_map(|record| match (record, record.action()?) {
-        (FaultRecord::Fault { at, .. }, FaultAction::Backup | FaultAction::Restore)
-            if *at <= event.at =>
-        {
-            Some(*at)
-        }
-        _ => None,
-    });
+    let snapshot = recorded
+        .steps()
+        .iter()
+        .filter(|step| {
+            matches!(
+                step.kind(),
+                Some(FaultAction::Backup | FaultAction::Restore)
+            )
+        })
+        .flat_map(RecordedStep::times)
+        .filter(|at| *at <= event.at)
+        .max();
     snapshot.unwrap_or(event.at)
 }
 

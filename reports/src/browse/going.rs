@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use checker::history::{FaultRecord, ObservationRecord, Phase, ProcessEventKind, Response};
+use checker::run::pair_steps;
 use maud::{Markup, html};
 
 use super::{Entry, page};
@@ -158,7 +159,7 @@ fn log(run: &Entry, member: &str) -> String {
 }
 
 fn done(going: &Going<'_>) -> Markup {
-    let spans = faults::spans(going.faults, u64::MAX);
+    let spans = faults::spans(&pair_steps(going.faults, &[]), u64::MAX);
     let steps: Vec<_> = spans.iter().filter(|step| step.was_done()).collect();
     html! {
         @if !steps.is_empty() {

@@ -45,11 +45,10 @@ fn step_row<'a>((fault, id): (&FaultSpan<'a>, RowId)) -> Row<'a> {
         clip(&fault.words()),
     );
     row.until = Some(fault.until);
-    row.result = clip(
-        &[&[fault.state.name()], &fault.details[..]]
-            .concat()
-            .join("; "),
-    );
+    row.result = fault.outcome.words().to_owned();
+    if !fault.detail.is_empty() {
+        row.result = clip(&format!("{}; {}", row.result, fault.detail));
+    }
     row.extra().mark = fault.was_done().then(|| row.text.clone());
     row
 }

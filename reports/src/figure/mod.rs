@@ -15,7 +15,6 @@ use flate2::write::GzEncoder;
 use serde::Serialize;
 
 use crate::explorer::{Explorer, Omitted, Table};
-use crate::faults::FaultState;
 use crate::recorded::Recorded;
 use crate::story::faulty;
 use crate::{MemberFiles, Story};
@@ -150,9 +149,9 @@ fn away(recorded: &Recorded<'_>) -> Vec<Outage> {
         }
     }
     for fault in &recorded.faults {
-        let why = match (fault.kind(), fault.state) {
-            (Some(FaultAction::Pause), FaultState::Done | FaultState::Open) => "paused",
-            (Some(FaultAction::Cut), FaultState::Done | FaultState::Open) => "cut off",
+        let why = match fault.kind() {
+            Some(FaultAction::Pause) if fault.is_in_effect() => "paused",
+            Some(FaultAction::Cut) if fault.is_in_effect() => "cut off",
             _ => continue,
         };
         let members = fault.targets.iter().filter_map(place).collect();

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use checker::history::Request;
+use checker::history::StepOutcome;
 use checker::history::words::printable;
 use checker::run::{Class, Op};
 use maud::{Markup, html};
 use measure::Measurements;
 use scenarios::plan::Network;
 
-use crate::faults::{FaultSpan, FaultState};
+use crate::faults::FaultSpan;
 use crate::recorded::Recorded;
 use crate::story::Story;
 use crate::{carried, clip, clip_lines, clock};
@@ -105,9 +106,9 @@ fn row(fault: &FaultSpan<'_>) -> Markup {
     html! {
         tr {
             td.time { (clock::moment(fault.from)) }
-            td { (clip(&fault.words())) @if fault.state != FaultState::Done { ": " (fault.state.name()) } }
+            td { (clip(&fault.words())) @if fault.outcome != StepOutcome::Done { ": " (fault.outcome.words()) } }
             td { @if fault.until > fault.from { "for " (clock::span(fault.until - fault.from)) } }
-            td.words { (clip(&fault.details.join("; "))) }
+            td.words { (clip(fault.detail)) }
         }
     }
 }

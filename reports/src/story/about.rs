@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use checker::history::EffectKind;
 use checker::history::words::{and, count, printable, range, verb};
-use checker::history::{self, AuthRequest, ObservationRecord, ProcessEvent};
+use checker::history::{self, AuthRequest, ProcessEvent};
 use checker::known::{Frequency, KnownBug, fixed};
+use checker::run::released;
 use checker::verdict::{CheckReport, Exit, Finding, FindingKind, Guarantee, Judgement, Verdict};
 use scenarios::bugs;
 
@@ -176,12 +178,23 @@ pub(super) fn allowed_exits(judgement: &Judgement) -> Vec<String> {
 pub(super) fn alterations(recorded: &Recorded<'_>) -> Vec<String> {
     let checks = &recorded.report.judgement.checks;
     let mut sentences = allowed_exits(recorded.report.judgement);
-    for record in &recorded.run.recorded.observations.list {
-        if let ObservationRecord::Note { text, .. } = record
-            && text.contains("on its altered files")
-        {
-            sentences.push(format!("{}.", printable(text)));
-        }
+    let recorded_repairs = recorded
+        .effects
+        .iter()
+        .filter_map(|effect| match &effect.effect {
+            EffectKind::NotServedOnAlteredFiles { repair } => {
+                Some((effect.member.as_str(), repair.as_str()))
+            }
+            _ => None,
+        });
+    let noted_repairs = recorded
+        .notes
+        .iter()
+        .filter_map(|(_, note)| released::repair_of_altered_files(note));
+    for (member, repair) in recorded_repairs.chain(noted_repairs) {
+        sentences.push(printable(&format!(
+            "{member} did not serve on its altered files, and {repair}."
+        )));
     }
     if checks
         .iter()

@@ -4,6 +4,7 @@
 //! observation, not a proof of the cause.
 //! A kill is rarely enough to break a member, so the sentence also says what the member was doing.
 
+use checker::history::StepOutcome;
 use checker::history::words::printable;
 use checker::history::{FaultAction, How, ProcessEvent, ProcessEventKind};
 use checker::verdict::{FindingKind, Guarantee};
@@ -13,7 +14,7 @@ use super::Proof;
 use super::crashes::{JUST_AFTER_NS, Locator};
 use super::violation::Violation;
 use crate::clock::moment;
-use crate::faults::{FaultSpan, FaultState};
+use crate::faults::FaultSpan;
 use crate::recorded::Recorded;
 use crate::{LogEntry, LogEvent};
 
@@ -86,7 +87,7 @@ fn last_event(
     let spans: Vec<_> = recorded
         .faults
         .iter()
-        .filter(|span| span.from <= since && span.state != FaultState::Skipped)
+        .filter(|span| span.from <= since && span.outcome != StepOutcome::Skipped)
         .filter(|span| span.from <= latest || span.trigger.is_some())
         .filter(|span| span.action == "compact" || span.targets.iter().any(|name| name == member))
         .collect();
@@ -103,7 +104,7 @@ fn last_event(
         .filter(|span| {
             span.kind() != Some(FaultAction::Defragment)
                 || span.until >= window_start
-                || span.state != FaultState::Done
+                || span.outcome != StepOutcome::Done
         })
         .find_map(|span| Some((*span, effect(span)?)));
     let (from, until, text) = match (exit, step) {
@@ -163,10 +164,7 @@ fn last_cut_link(recorded: &Recorded<'_>, member: &str, since: u64) -> Option<Ev
         .rev()
         .filter(|span| span.kind() == Some(FaultAction::Cut) && span.from <= since);
     cuts.find_map(|span| {
-        let links = span.details.first()?.split(", ");
-        let (sender, _) = links
-            .flat_map(directions)
-            .find(|(_, receiver)| *receiver == member)?;
+        let (sender, _) = span.links.iter().find(|(_, receiver)| receiver == member)?;
         Some(Event {
             from: span.from,
             until: span.until,
@@ -176,14 +174,6 @@ fn last_cut_link(recorded: &Recorded<'_>, member: &str, since: u64) -> Option<Ev
             ),
         })
     })
-}
-
-/// The sender and the receiver of each direction of a recorded link: `m1→m2` or `m1↔m2`.
-fn directions(link: &str) -> Vec<(&str, &str)> {
-    match link.split_once('↔') {
-        Some((first, second)) => vec![(first, second), (second, first)],
-        None => link.split_once('→').into_iter().collect(),
-    }
 }
 
 /// What a step does to its target, such as "was paused". `None` if it is not a fault.

@@ -1,7 +1,7 @@
 //! Names the steps that failed, whatever the verdict: the run then did not do what its scenario says.
 
 use checker::history::words::count;
-use checker::history::{FaultPhase, FaultRecord};
+use checker::run::RecordedStep;
 use serde::{Deserialize, Serialize};
 
 use super::Story;
@@ -15,25 +15,18 @@ pub struct FailedStep {
     pub reason: String,
 }
 
-pub(super) fn of(records: &[FaultRecord]) -> Vec<FailedStep> {
-    let mut failed = Vec::new();
-    for record in records {
-        if let FaultRecord::Fault {
-            step,
-            action,
-            phase: FaultPhase::Failed,
-            detail,
-            ..
-        } = record
-        {
-            failed.push(FailedStep {
-                number: step.saturating_add(1),
-                action: action.clone(),
-                reason: checker::judge::failure_reason(detail).to_owned(),
-            });
-        }
-    }
-    failed
+pub(super) fn of(steps: &[RecordedStep<'_>]) -> Vec<FailedStep> {
+    let mut failed: Vec<_> = steps
+        .iter()
+        .filter(|step| step.outcome.is_failure())
+        .collect();
+    failed.sort_by_key(|step| step.ended);
+    let describe = |step: &RecordedStep<'_>| FailedStep {
+        number: step.index.saturating_add(1),
+        action: step.action.to_owned(),
+        reason: checker::judge::failure_reason(step.detail).to_owned(),
+    };
+    failed.into_iter().map(describe).collect()
 }
 
 impl Story {

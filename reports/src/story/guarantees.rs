@@ -101,7 +101,7 @@ impl Guarantees {
         let armed = locations(plan, &recorded.faults, "arm");
         guarantees.missed = armed.difference(&reached).cloned().collect();
         guarantees.reached = reached.into_iter().collect();
-        guarantees.failed_steps = failed_steps::of(&recorded.run.recorded.faults.list);
+        guarantees.failed_steps = failed_steps::of(recorded.run.steps());
         if guarantees.proved != Guarantee::Linearizable.name()
             && let Some(finding) = smallest_counterexample(judgement)
         {

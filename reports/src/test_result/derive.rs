@@ -1,5 +1,6 @@
 //! Derives the result of `gauntlet test` from a run's `test.json` and its history of requests.
 
+use checker::history::StepOutcome;
 use checker::history::words::{Detail, answer, count, request};
 use checker::history::{FaultAction, Outcome, Phase, Request};
 use checker::run::Op;
@@ -9,7 +10,7 @@ use scenarios::plan::Event;
 use super::{
     CommandEnd, MetFault, STORE_EXIT, TestOutcome, TestRecord, TestResult, TestRun, is_store_fault,
 };
-use crate::faults::{self, FaultSpan, FaultState, NO_EFFECT};
+use crate::faults::{self, FaultSpan};
 use crate::{Report, clip, clock};
 
 /// The maximum number of in-flight or failed requests that a test's result lists.
@@ -92,7 +93,7 @@ impl TestResult {
 fn summarize_run(record: &TestRecord, report: &Report<'_>, clients: &harm::ClientCheck) -> TestRun {
     let run = report.run;
     let healed = run.phase_at(Phase::Heal).unwrap_or(u64::MAX);
-    let spans = faults::spans(&run.recorded.faults.list, healed);
+    let spans = faults::spans(run.steps(), healed);
     let mut exposure = faults::exposure(run, &spans);
     for (span, requests) in &mut exposure.faults {
         if *requests == 0 && span.from < record.ended_at && is_triggered_by_write(span, report) {
@@ -103,14 +104,14 @@ fn summarize_run(record: &TestRecord, report: &Report<'_>, clients: &harm::Clien
     let describe = |(span, requests): &(&FaultSpan<'_>, usize)| {
         let step = report.plan.steps.get(span.step);
         let is_client_fault = step.is_some_and(|step| step.action.is_client_fault());
-        let effect = span.details.last().filter(|_| is_client_fault);
+        let effect = if is_client_fault { span.detail } else { "" };
         MetFault {
             action: span.action.to_owned(),
             members: span.targets.to_vec(),
             at: span.from,
             requests: *requests as u64,
             requested: step.is_none(),
-            effect: effect.copied().unwrap_or_default().to_owned(),
+            effect: effect.to_owned(),
         }
     };
     // A client that cannot connect sends no request, but may fail because of that.
@@ -123,13 +124,14 @@ fn summarize_run(record: &TestRecord, report: &Report<'_>, clients: &harm::Clien
         .iter()
         .filter(|(span, requests)| *requests > 0 || !has_passed && span.from < record.ended_at);
     let ineffective = spans.iter().filter_map(|span| {
-        let why = span.details.last()?;
-        match span.state {
-            FaultState::Failed => Some(format!("{} failed: {why}", span.action)),
-            _ if span.action == NO_EFFECT => {
+        let why = span.detail;
+        match span.outcome {
+            outcome if outcome.is_failure() => Some(format!("{} failed: {why}", span.action)),
+            StepOutcome::NoEffect => {
                 let is_repetition = spans.iter().any(|earlier| {
                     earlier.from < span.from
-                        && FaultAction::name_in_no_effect_detail(why) == Some(earlier.action)
+                        && earlier.action == span.action
+                        && earlier.outcome != StepOutcome::NoEffect
                 });
                 let which = if is_repetition { "a later " } else { "" };
                 Some(format!("No effect of {which}{why}"))

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use checker::history::{Bytes, FaultAction, FaultPhase, FaultRecord, KeyValue, Request, Response};
+use checker::history::{Bytes, FaultAction, KeyValue, Request, Response};
 use checker::run::{Class, Run};
 
 use super::renewals::{was_disrupted, was_renewing};
@@ -184,25 +184,13 @@ fn restore_deadline(
         .map(|deadline| deadline.max(expiry.gone_at.saturating_add(patience)));
     let mut deadline = informed.chain(reconnected).min()?;
     // No request arrives during an outage, so the client's time starts again after it.
-    let mut is_interrupted = false;
-    for fault in &run.recorded.faults.list {
-        if let FaultRecord::Fault {
-            at,
-            action,
-            targets,
-            phase,
-            ..
-        } = fault
-            && action == FaultAction::ExpireLeases.name()
-        {
-            if *phase == FaultPhase::Begin {
-                is_interrupted = !targets.is_empty() && *at < deadline;
-            } else if std::mem::take(&mut is_interrupted) {
-                deadline = deadline.max(at.saturating_add(patience));
-            }
+    for step in run.steps() {
+        let is_outage = step.kind() == Some(FaultAction::ExpireLeases) && !step.targets.is_empty();
+        if is_outage && step.began.is_some_and(|began| began < deadline) {
+            deadline = deadline.max(step.ended?.saturating_add(patience));
         }
     }
-    (!is_interrupted).then_some(deadline)
+    Some(deadline)
 }
 
 /// How long the owner took to put the keys with this lease after their previous lease had expired; 0 if they had none.

@@ -1,6 +1,6 @@
 //! Decides why the renewals of a lease stopped: because of a fault, or because its owner let it expire.
 
-use checker::history::{FaultPhase, FaultRecord, Request};
+use checker::history::Request;
 use checker::run::Run;
 
 use super::{Expiry, reports_lease_gone};
@@ -17,10 +17,8 @@ pub(super) fn was_disrupted(
     let connection = last_success.connection;
     // A fault is recorded just before it takes effect.
     let lapse = last_success.call.saturating_sub(CLOSE_SKEW)..expiry.gone_at;
-    let mut faults = run.recorded.faults.list.iter();
-    let was_hit = faults.any(|fault| {
-        matches!(fault, FaultRecord::Fault { at, targets, phase: FaultPhase::Begin, .. }
-            if lapse.contains(at) && targets.iter().any(|target| target == connection.member))
+    let was_hit = run.steps().iter().any(|step| {
+        step.began.is_some_and(|began| lapse.contains(&began)) && step.has_target(connection.member)
     });
     let mut uses = expiry
         .requests

@@ -3,7 +3,6 @@
 //! This is reported only as a note, which fails no test. The events arrive once the member is back, and the requests do
 //! not show whether the program can tolerate the delay.
 
-use checker::history::{FaultPhase, FaultRecord};
 use checker::run::Run;
 
 use super::{ClientWatch, WatchEnd, WatchEvent, delivered_revision};
@@ -72,18 +71,10 @@ fn describe(
     if member_was_current || watch.watch.request.require_leader {
         return None;
     }
-    let faults = run.recorded.faults.list.iter().rev();
-    let faults = faults.filter_map(|fault| match fault {
-        FaultRecord::Fault {
-            at,
-            action,
-            targets,
-            phase: FaultPhase::Begin,
-            ..
-        } if *at <= from && !targets.is_empty() => {
-            Some((*at, action, targets.iter().any(|target| target == member)))
-        }
-        _ => None,
+    let faults = run.steps().iter().rev().filter_map(|step| {
+        let began = step.began?;
+        (began <= from && !step.targets.is_empty())
+            .then(|| (began, step.action, step.has_target(member)))
     });
     let (later_faults, (fault_at, action, _)) = faults
         .enumerate()

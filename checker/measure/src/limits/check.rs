@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use checker::history::FaultRecord;
+use checker::history::StepOutcome;
 use checker::history::words::count;
 use checker::history::{
-    Expectation, ExpectationOutcome, FaultPhase, FaultRecord, LogMatches, ObservationRecord,
-    ResourceSample,
+    Expectation, ExpectationOutcome, LogMatches, ObservationRecord, ResourceSample,
 };
 use checker::run::{Run, released};
 use checker::verdict::{
@@ -189,16 +190,9 @@ fn why_missing(limit: &Limit) -> &'static str {
 
 /// Whether the records are complete and no step failed.
 pub(crate) fn is_complete(run: &Run<'_>) -> bool {
-    let has_failed = |record: &FaultRecord| {
-        matches!(
-            record,
-            FaultRecord::Fault {
-                phase: FaultPhase::Failed | FaultPhase::Skipped,
-                ..
-            }
-        )
-    };
-    run.recorded.is_whole() && !run.recorded.faults.list.iter().any(has_failed)
+    let mut outcomes = run.steps().iter().map(|step| step.outcome);
+    run.recorded.is_whole()
+        && !outcomes.any(|outcome| outcome.is_failure() || outcome == StepOutcome::Skipped)
 }
 
 struct LimitChecker {

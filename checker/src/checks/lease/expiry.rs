@@ -15,7 +15,8 @@ use serde::{Deserialize, Serialize};
 use super::{Lease, SECOND, granted_seconds, grants, id, response_time, revokes, spread};
 use crate::checks::served::{HeldTime, ServedSeconds};
 use crate::history::words::{count, timestamp};
-use crate::history::{ClusterRequest, FaultRecord, ProcessEventKind, Request, Response};
+use crate::history::{ClusterRequest, ProcessEventKind, Request, Response};
+use crate::run::RecordedStep;
 use crate::run::keep_last;
 use crate::run::{Class, Op, OptionalRule, Run};
 use crate::state::leases::Sighting;
@@ -121,14 +122,10 @@ fn corrupt_alarms(run: &Run<'_>) -> impl Iterator<Item = u64> {
         .iter()
         .filter(|op| op.failed_with(api::errors::is_corrupt));
     let raised = run
-        .recorded
-        .faults
-        .list
+        .steps()
         .iter()
-        .filter_map(|record| match record {
-            FaultRecord::Fault { at, action, .. } if action == "corrupt_alarm" => Some(*at),
-            _ => None,
-        });
+        .filter(|step| step.action == "corrupt_alarm")
+        .flat_map(RecordedStep::times);
     rejected.filter_map(|op| op.ret).chain(raised)
 }
 
@@ -480,10 +477,9 @@ impl ExpiryClock {
         }
         let open = self.add_late_changes(run, &mut spans);
         // Without terms, elections are invisible, and every fault may cause one.
-        for record in run.recorded.faults.list.iter().filter(|_| !has_terms) {
-            if let FaultRecord::Fault { at, .. } = record {
-                spans.push((*at, at + 2 * run.about.election_seconds * SECOND));
-            }
+        if !has_terms {
+            let times = run.steps().iter().flat_map(RecordedStep::times);
+            spans.extend(times.map(|at| (at, at + 2 * run.about.election_seconds * SECOND)));
         }
         spans.sort_unstable();
         spans.dedup();

@@ -13,9 +13,10 @@ use super::responses::many_watches_opened;
 use super::{Trigger, is_concerned, is_faulty, may_have_acted};
 use crate::history::words::moment;
 use crate::history::{
-    ClusterRequest, Effect, EffectKind, FaultAction, FaultPhase, FaultRecord, MaintenanceRequest,
-    ObservationRecord, ProcessEvent, ProcessEventKind, Request,
+    ClusterRequest, Effect, EffectKind, FaultAction, MaintenanceRequest, ObservationRecord,
+    ProcessEvent, ProcessEventKind, Request,
 };
+use crate::run::RecordedStep;
 use crate::run::{Class, Op, RECENT, Run, Selection, first_and_last, released, rule_of};
 use crate::verdict::Finding;
 
@@ -25,11 +26,15 @@ pub(in crate::known) fn all<'r>(run: &'r Run<'_>) -> &'r [Effect] {
         let mut effects = run.earlier.effects.to_vec();
         let observations = run.recorded.observations.list.iter();
         effects.extend(observations.filter_map(|record| match record {
+            ObservationRecord::Effect(Effect {
+                effect: EffectKind::EndedStep { .. },
+                ..
+            }) => None,
             ObservationRecord::Effect(effect) => Some(effect.clone()),
             _ => None,
         }));
         effects.extend(released::effects(run, &effects));
-        effects.extend(run.recorded.faults.list.iter().flat_map(of_fault));
+        effects.extend(run.steps().iter().flat_map(of_fault));
         let members = run.rosters().flat_map(|(_, members)| members);
         let names = members
             .map(|member| (member.id, member.name.as_str()))
@@ -72,13 +77,10 @@ fn unread_files(run: &Run<'_>, recorded: &[Effect]) -> Vec<Effect> {
 
 /// Whether a `restore` step is running. It kills all members, and replaces their files.
 fn is_restoring(run: &Run<'_>, time: u64) -> bool {
-    let last = run.all_faults().rev().find_map(|record| match record {
-        FaultRecord::Fault {
-            at, action, phase, ..
-        } if action == "restore" && *at <= time => Some(phase),
-        _ => None,
-    });
-    last == Some(&FaultPhase::Begin)
+    let last = run
+        .all_steps()
+        .rfind(|step| step.action == "restore" && step.first_at() <= time);
+    last.is_some_and(|step| step.ended.is_none_or(|ended| ended > time))
 }
 
 /// The effects that later segments remember: each member's first and last ones of each kind.
@@ -96,26 +98,19 @@ pub(crate) fn select_effects(run: &Run<'_>, selection: &Selection<'_>) -> Vec<Ef
 }
 
 /// A fault's record ends only after the harness has verified its effect.
-fn of_fault(record: &FaultRecord) -> Vec<Effect> {
-    let FaultRecord::Fault {
-        at,
-        action,
-        targets,
-        phase: FaultPhase::End,
-        ..
-    } = record
-    else {
+fn of_fault(step: &RecordedStep<'_>) -> Vec<Effect> {
+    let Some(at) = step.completed() else {
         return Vec::new();
     };
-    let kind = match record.action() {
+    let kind = match step.kind() {
         Some(FaultAction::Cut) => EffectKind::Partitioned,
         Some(FaultAction::Hit) => EffectKind::TriggeredFault,
         Some(FaultAction::RestoreBackup) => EffectKind::Restored,
-        _ if action == "disk_fault" => EffectKind::GotDiskFault,
+        _ if step.action == "disk_fault" => EffectKind::GotDiskFault,
         _ => return Vec::new(),
     };
-    let on = |member: &String| Effect::new(*at, member, kind.clone());
-    targets.iter().map(on).collect()
+    let on = |member: &String| Effect::new(at, member, kind.clone());
+    step.targets.iter().map(on).collect()
 }
 
 /// A change of membership is an effect on the member that it names, and any other request on the member that received it.

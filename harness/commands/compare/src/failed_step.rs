@@ -1,15 +1,14 @@
-//! Finds out why a step failed, from the requests and exits that were recorded while it ran.
+//! Relates a run's first failed step to the exits that were recorded while it ran.
 
-use checker::history::{
-    ErrorOrigin, FaultPhase, FaultRecord, ObservationRecord, Outcome, ProcessEventKind, Purpose,
-};
+use checker::history::StepOutcome;
+use checker::history::{ObservationRecord, ProcessEventKind};
 use checker::run::Recorded;
-use runner::nemesis::is_unavailable;
 
 pub(crate) struct FailedStep<'a> {
     pub(crate) step: usize,
     pub(crate) action: &'a str,
     pub(crate) detail: &'a str,
+    outcome: StepOutcome,
     targets: &'a [String],
     began: u64,
     failed: u64,
@@ -18,42 +17,26 @@ pub(crate) struct FailedStep<'a> {
 
 impl<'a> FailedStep<'a> {
     pub(crate) fn first(recorded: &'a Recorded) -> Option<Self> {
-        let mut starts = std::collections::BTreeMap::new();
-        recorded.faults.list.iter().find_map(|record| {
-            let FaultRecord::Fault {
-                step,
-                at,
-                action,
-                targets,
-                phase,
-                detail,
-            } = record
-            else {
-                return None;
-            };
-            let began = *starts.entry(step).or_insert(*at);
-            (*phase == FaultPhase::Failed).then(|| Self {
-                step: *step,
-                action,
-                detail,
-                targets,
-                began,
-                failed: *at,
-                observations: &recorded.observations.list,
-            })
+        let failed = recorded
+            .steps()
+            .into_iter()
+            .filter(|step| step.outcome.is_failure());
+        let step = failed.min_by_key(|step| step.ended)?;
+        Some(Self {
+            step: step.index,
+            action: step.action,
+            detail: step.detail,
+            outcome: step.outcome,
+            targets: step.targets,
+            began: step.first_at(),
+            failed: step.last_at(),
+            observations: &recorded.observations.list,
         })
     }
 
     /// Whether the store rejected the step's last request, which a busy machine does not cause.
     pub(crate) fn was_rejected(&self) -> bool {
-        let requests = self.observations.iter().filter_map(|record| match record {
-            ObservationRecord::Asked(asked) if asked.purpose == Purpose::Nemesis => Some(asked),
-            _ => None,
-        });
-        let own = requests.filter(|asked| self.began <= asked.at && asked.until <= self.failed);
-        own.max_by_key(|asked| asked.until).is_some_and(|asked| {
-            matches!(&asked.outcome, Outcome::Error { origin: ErrorOrigin::Server, message, .. } if !is_unavailable(message))
-        })
+        self.outcome == StepOutcome::Rejected
     }
 
     /// Whether this member exited unexpectedly during the step, or had done so and the step needed it. A step without

@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use checker::history::{FaultAction, FaultPhase, FaultRecord, MissingSync};
+use checker::history::StepOutcome;
+use checker::history::{FaultAction, MissingSync};
 use checker::known::Symptom;
 use checker::run::{About, Recorded, Run};
 use checker::verdict::{Exit, Guarantee, Judgement, Verdict};
@@ -328,7 +329,7 @@ impl Observation {
             } else {
                 first
             };
-            let origin = Origin::of(finding, cause, &run, &recorded.faults.list);
+            let origin = Origin::of(finding, cause, &run);
             if let Some(window) = &mut failure.circumstances.window {
                 let changed = builds.changed_functions.as_ref();
                 window.keep_common_caller(|name| {
@@ -428,9 +429,10 @@ impl Observation {
         let (Some(dir), None) = (&self.dir, self.early_crash()) else {
             return Ok(());
         };
-        self.has_stalled = Recorded::read(dir)?.faults.list.iter().any(|record| {
-            record.action() == Some(FaultAction::Run)
-                && matches!(record, FaultRecord::Fault { phase: FaultPhase::Skipped, targets, .. } if !targets.is_empty())
+        self.has_stalled = Recorded::read(dir)?.steps().iter().any(|step| {
+            step.kind() == Some(FaultAction::Run)
+                && step.outcome == StepOutcome::Skipped
+                && !step.targets.is_empty()
         });
         if self.has_stalled {
             self.signals

@@ -1,6 +1,6 @@
 //! Finds the step and the functions in which a violation arose.
 
-use checker::history::{CrashWindow, FaultPhase, FaultRecord, Phase};
+use checker::history::{CrashWindow, Phase};
 use checker::run::Run;
 use checker::verdict::Finding;
 
@@ -23,12 +23,7 @@ pub(crate) struct Origin {
 
 impl Origin {
     /// `first` is the time of the run's first violation that no known bug explains.
-    pub(crate) fn of(
-        finding: &Finding,
-        first: Option<u64>,
-        run: &Run<'_>,
-        faults: &[FaultRecord],
-    ) -> Self {
+    pub(crate) fn of(finding: &Finding, first: Option<u64>, run: &Run<'_>) -> Self {
         let traffic_ms = |at: u64| Some(at.checked_sub(run.phase_at(Phase::Traffic)?)? / 1_000_000);
         if let Some(window) = run
             .crash_states()
@@ -43,15 +38,11 @@ impl Origin {
             };
         }
         let began = first.or(finding.at).unwrap_or(u64::MAX);
-        let steps = faults.iter().filter_map(|record| match record {
-            FaultRecord::Fault {
-                step,
-                at,
-                phase: FaultPhase::Begin,
-                ..
-            } if *at <= began => Some(*step),
-            _ => None,
-        });
+        let steps = run
+            .steps()
+            .iter()
+            .filter(|step| step.began.is_some_and(|at| at <= began))
+            .map(|step| step.index);
         let stack = finding
             .facts
             .site

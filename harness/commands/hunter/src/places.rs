@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use anyhow::Context as _;
-use checker::history::{FaultAction, FaultRecord};
+use checker::history::FaultAction;
 use checker::run::Recorded;
 use failpoints::symbol::Symbols;
 use failpoints::trace::{Act, Arm, Edge, Event, Point, Tracer};
@@ -246,13 +246,12 @@ pub(crate) fn scenario(part: &[HoldSite], number: usize) -> String {
 
 /// The number of locations in a batch at which a thread was actually paused. A run may not execute them all.
 pub(crate) fn held_in(run: &Path, part: &[HoldSite]) -> anyhow::Result<usize> {
-    let faults = Recorded::read(run)?.faults.list;
-    let hit = faults.iter().filter_map(|record| match record {
-        FaultRecord::Fault { step, action, .. } if action == FaultAction::Hit.name() => {
-            Some(step % (part.len() + BETWEEN))
-        }
-        _ => None,
-    });
+    let recorded = Recorded::read(run)?;
+    let hit = recorded
+        .steps()
+        .into_iter()
+        .filter(|step| step.kind() == Some(FaultAction::Hit))
+        .map(|step| step.index % (part.len() + BETWEEN));
     Ok(hit.collect::<BTreeSet<_>>().len())
 }
 

@@ -5,9 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::ensure;
-use checker::history::{
-    FaultPhase, FaultRecord, MaintenanceRequest, ObservationRecord, Request, Response,
-};
+use checker::history::{MaintenanceRequest, ObservationRecord, Request, Response};
 use checker::linearizable::{self, OrderStep, Outcome};
 use checker::model::Store;
 use checker::run::{About, Class, Op, Recorded, Run};
@@ -119,17 +117,10 @@ impl History {
                 .or_insert(u64::MAX);
             *since = op.latest().min(*since);
         }
+        history
+            .steps
+            .extend(run.steps().iter().filter_map(|step| step.began));
         drop(run);
-        for record in &history.recorded.faults.list {
-            if let FaultRecord::Fault {
-                at,
-                phase: FaultPhase::Begin,
-                ..
-            } = record
-            {
-                history.steps.push(*at);
-            }
-        }
         Ok(history)
     }
 

@@ -1,6 +1,6 @@
 //! Selects the known bugs for a run, and determines which release each member process ran.
 
-use checker::history::{FaultPhase, FaultRecord, ObservationRecord, ProcessEventKind};
+use checker::history::{ObservationRecord, ProcessEventKind};
 use checker::known::{Frequency, KnownBug, MemberRelease};
 use checker::run::Run;
 use scenarios::bugs;
@@ -116,21 +116,11 @@ fn assigned_store<'p>(
 
 /// The store that the member was last swapped to before the given time, according to the `swap` steps begun by then.
 fn last_swap<'p>(plan: &'p Plan, run: &Run<'_>, member: &str, before: u64) -> Option<&'p StorePin> {
-    run.recorded.faults.list.iter().rev().find_map(|record| {
-        let FaultRecord::Fault {
-            step,
-            at,
-            targets,
-            phase: FaultPhase::End,
-            ..
-        } = record
-        else {
+    run.steps().iter().rev().find_map(|step| {
+        let Action::Swap { store, .. } = &plan.steps.get(step.index)?.action else {
             return None;
         };
-        let Action::Swap { store, .. } = &plan.steps.get(*step)?.action else {
-            return None;
-        };
-        let applies = *at <= before && targets.iter().any(|target| target == member);
+        let applies = step.completed()? <= before && step.has_target(member);
         plan.swaps.iter().find(|pin| applies && pin.spec == *store)
     })
 }

@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use checker::history::{FaultPhase, FaultRecord, Folder, ObservationRecord};
+use checker::history::StepOutcome;
+use checker::history::{Folder, ObservationRecord};
 use checker::run::{About, Recorded, Run, released};
 use checker::verdict::{Exit, Judgement};
 use reports::Report;
@@ -45,19 +46,12 @@ pub(super) fn fit_to_command(mut planned: About, plan: &Plan, recorded: &Recorde
         return planned;
     }
     let mut steps = 0;
-    for record in &recorded.faults.list {
-        if let FaultRecord::Fault {
-            step,
-            action,
-            phase,
-            ..
-        } = record
-        {
-            if *step < plan.steps.len() && *phase != FaultPhase::Begin {
-                steps = steps.max(step + 1);
-            }
-            planned.undisturbed &= about(action).is_none_or(|action| action.quiet);
+    for step in recorded.steps() {
+        if step.index < plan.steps.len() && step.ended.is_some() {
+            steps = steps.max(step.index + 1);
         }
+        let has_acted = step.outcome != StepOutcome::NoEffect || step.began.is_some();
+        planned.undisturbed &= !has_acted || about(step.action).is_none_or(|action| action.quiet);
     }
     planned.steps = steps;
     planned.rounds.retain(|start| *start < steps);

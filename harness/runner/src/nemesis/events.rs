@@ -21,6 +21,15 @@ const CRASH_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The message that etcd logs instead of compacting its Raft log, for 30 s after it has sent a snapshot.
 const COMPACTION_POSTPONED: &str = "skip compaction since there is an inflight snapshot";
 
+#[derive(Debug, thiserror::Error)]
+#[error("the event that the step waits for did not occur within {within_ms} ms: {event}{reason}")]
+pub(super) struct EventTimeout {
+    within_ms: u64,
+    event: String,
+    /// Empty, or a clause after a semicolon.
+    reason: String,
+}
+
 impl Nemesis {
     pub async fn wait(&self, when: &When) -> anyhow::Result<()> {
         let limit = Duration::from_millis(when.within_ms);
@@ -33,11 +42,66 @@ impl Nemesis {
         };
         match tokio::time::timeout(limit, Box::pin(happens)).await {
             Ok(happened) => happened,
-            Err(_) => bail!(
-                "the event that the step waits for did not occur within {} ms: {}",
-                when.within_ms,
-                describe_event(&when.event)
-            ),
+            Err(_) => {
+                let reason = self.explain_timeout(&when.event).await;
+                bail!(EventTimeout {
+                    within_ms: when.within_ms,
+                    event: describe_event(&when.event),
+                    reason: reason
+                        .map(|reason| format!("; {reason}"))
+                        .unwrap_or_default(),
+                })
+            }
+        }
+    }
+
+    /// Why an event has not occurred, if the state of the run says so.
+    async fn explain_timeout(&self, event: &Event) -> Option<String> {
+        let cluster = self.admin.cluster();
+        match event {
+            Event::Writes { .. } | Event::Revision { .. } | Event::NeedsSnapshot { .. }
+                if self.clients.is_paused() =>
+            {
+                Some("the clients are paused".into())
+            }
+            Event::Writes { .. } | Event::Revision { .. } | Event::NeedsSnapshot { .. }
+                if 2 * cluster.serving().await.len() <= cluster.voters().await.len() =>
+            {
+                Some("the cluster has no quorum".into())
+            }
+            Event::NeedsSnapshot { target } => {
+                let member = self.resolve_one(target).await.ok()?;
+                if cluster.serving().await.contains(&member)
+                    && !cluster.has_link_fault(&member).await
+                {
+                    return Some(format!(
+                        "{member} is running and connected, so it does not fall behind"
+                    ));
+                }
+                let plan = &cluster.options().plan;
+                let remedy = if plan.shrink {
+                    "send more writes, or lower `snapshot_count`"
+                } else {
+                    "set `shrink = true` and a low `snapshot_count` in [cluster]"
+                };
+                (self.store != StoreKind::Embedded).then(|| {
+                    format!(
+                        "etcd keeps {} entries for a follower to catch up from, so {remedy}",
+                        self.catch_up_entries(&member)
+                    )
+                })
+            }
+            Event::Log { target, .. } | Event::Leads { target } | Event::Follows { target } => {
+                let member = self.resolve_one(target).await.ok()?;
+                if !cluster.is_running(&member).await {
+                    Some(format!("{member} is not running"))
+                } else if cluster.is_paused(&member).await {
+                    Some(format!("{member} is paused"))
+                } else {
+                    None
+                }
+            }
+            _ => None,
         }
     }
 
@@ -222,18 +286,22 @@ impl Nemesis {
         {
             return 0;
         }
+        status
+            .raft_applied_index
+            .saturating_sub(interval + 1 + self.catch_up_entries(member))
+    }
+
+    /// The number of entries that a member keeps in memory after a snapshot.
+    fn catch_up_entries(&self, member: &str) -> u64 {
+        let plan = &self.admin.cluster().options().plan;
         let default = if plan.shrink {
             scenarios::workloads::CATCH_UP_ENTRIES.into()
         } else {
             5_000
         };
-        let kept = plan
-            .parsed_flags_of(member)
+        plan.parsed_flags_of(member)
             .number("snapshot-catchup-entries")
-            .unwrap_or(default);
-        status
-            .raft_applied_index
-            .saturating_sub(interval + 1 + kept)
+            .unwrap_or(default)
     }
 
     async fn status_of(&self, member: &str) -> anyhow::Result<Option<StatusResponse>> {

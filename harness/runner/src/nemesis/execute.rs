@@ -1,13 +1,17 @@
 //! Executes one step, whether the plan, a test's command or healing asks for it.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use checker::history::FaultPhase;
+use checker::history::{self, FaultPhase, StepOutcome};
 use client::recorder::RecorderGone;
+use failpoints::network::Link;
 use futures_util::future::BoxFuture;
 use scenarios::plan::{Act, Action};
 
 use super::clients::{ClientHold, NothingToActOn};
+use super::events::EventTimeout;
 use super::ineffective::NoEffect;
 use super::overlap::RunningStep;
 use super::{FaultReceipt, Nemesis};
@@ -25,6 +29,25 @@ pub(super) enum Origin {
 
 /// The inner error says why the step did not take effect.
 pub(super) type StepResult = Result<anyhow::Result<FaultReceipt>, RecorderGone>;
+
+/// The part of a step's result that only its action knows.
+#[derive(Clone, Default)]
+pub(super) struct StepNotes(Arc<Mutex<history::StepResult>>);
+
+impl StepNotes {
+    fn result(&self) -> MutexGuard<'_, history::StepResult> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn note_interruption(&self) {
+        self.result().outcome = StepOutcome::Interrupted;
+    }
+
+    pub(super) fn note_links(&self, links: &BTreeSet<Link>) {
+        let ends = |link: &Link| link.from.clone().zip(link.to.clone());
+        self.result().links = links.iter().filter_map(ends).collect();
+    }
+}
 
 impl Nemesis {
     /// Resolves a step's targets, performs its action, and records its start and its outcome.
@@ -55,6 +78,7 @@ impl Nemesis {
     async fn prepare(&self, step: &RunningStep) -> anyhow::Result<(Self, ClientHold)> {
         let targets = self.bind_targets(step).await?;
         let mut nemesis = self.clone();
+        nemesis.step_notes = StepNotes::default();
         nemesis.admin = self.admin.for_step(&step.requests);
         if let Some(via) = &step.via {
             let member = self.resolve_one(via).await;
@@ -80,19 +104,28 @@ impl Nemesis {
         let _running = if action.is_client_fault() {
             Some(self.client_faults.enter(step.index).await)
         } else {
-            self.record(step, targets, FaultPhase::Begin, "").await?;
+            let recorder = self.admin.recorder();
+            recorder
+                .fault(step.index, action.name(), targets, FaultPhase::Begin, "")
+                .await?;
             None
         };
         self.note_begin(step);
         let operation = Box::pin(self.act(step.index, action, targets));
         let result = match self.with_pending_kills(action, targets, operation).await {
-            Err(error) if self.has_unknown_outcome(step) => Ok(format!(
-                "a fault interrupted it, so its outcome is unknown: {error:#}"
-            )),
+            Err(error) if self.has_unknown_outcome(step) => {
+                self.step_notes.note_interruption();
+                Ok(format!(
+                    "a fault interrupted it, so its outcome is unknown: {error:#}"
+                ))
+            }
             result => result,
         };
         match &result {
-            Ok(detail) => self.record(step, targets, FaultPhase::End, detail).await?,
+            Ok(detail) => {
+                let result = self.step_notes.result().clone();
+                self.record_end(step, targets, result, detail).await?
+            }
             Err(why) if why.is::<NothingToActOn>() => self.record_no_effect(step, why).await?,
             Err(error) => {
                 if error.is::<ShutdownHang>() || self.one_round && is_required(action) {
@@ -115,20 +148,30 @@ impl Nemesis {
         if !error.is::<NoEffect>() {
             self.failures.add(step);
         }
-        self.record(step, affected, FaultPhase::Failed, &format!("{error:#}"))
-            .await
+        let outcome = if error.is::<EventTimeout>() {
+            StepOutcome::TimedOut
+        } else {
+            step.requests.failure().unwrap_or(StepOutcome::Failed)
+        };
+        self.record_end(
+            step,
+            affected,
+            history::StepResult::new(outcome),
+            &format!("{error:#}"),
+        )
+        .await
     }
 
-    async fn record(
+    async fn record_end(
         &self,
         step: &RunningStep,
         targets: &[String],
-        phase: FaultPhase,
+        result: history::StepResult,
         detail: &str,
     ) -> Result<(), RecorderGone> {
         let recorder = self.admin.recorder();
         recorder
-            .fault(step.index, step.action.name(), targets, phase, detail)
+            .end_step(step.index, step.action.name(), targets, result, detail)
             .await
     }
 }

@@ -136,6 +136,8 @@ pub struct Nemesis {
     restore_options: Arc<Mutex<crate::cluster::RestoreOptions>>,
     /// The step index under which actions outside the plan are recorded.
     unplanned_step: usize,
+    /// Belongs to the step that this clone of the nemesis executes.
+    step_notes: execute::StepNotes,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -191,6 +193,7 @@ impl Nemesis {
             boundaries: None,
             backup: Arc::default(),
             restore_options: Arc::default(),
+            step_notes: execute::StepNotes::default(),
             unplanned_step: plan.first_unplanned_step(),
         }
     }

@@ -28,6 +28,7 @@ impl Nemesis {
         }
         let links = links?;
         self.verify_links(step, "cut", &links).await?;
+        self.step_notes.note_links(&links);
         let spelled = spell(&links);
         cluster
             .break_links(targets, links, Effect::Cut(cut.how))
@@ -52,6 +53,7 @@ impl Nemesis {
             needs_dialler: true,
         };
         self.verify_route(step, "slow_link", route).await?;
+        self.step_notes.note_links(&links);
         let spelled = spell(&links);
         let cluster = self.admin.cluster();
         cluster
@@ -71,6 +73,7 @@ impl Nemesis {
             .links(targets, to, Shape::Isolate, drop.clients)
             .await?;
         self.verify_links(step, "drop_connections", &links).await?;
+        self.step_notes.note_links(&links);
         self.admin.cluster().drop_connections(&links).await?;
         Ok(format!("dropped the connections of {}", spell(&links)))
     }

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use api::errors::is_compacted;
+use checker::history::StepOutcome;
 use checker::history::words::count;
 use checker::history::{
     Access, AuthRequest, Bytes, ErrorOrigin, MaintenanceRequest, Outcome, Purpose, PutRequest,
@@ -12,6 +13,7 @@ use checker::history::{
 use checker::run::{Class, class_of, error_text, is_last_word};
 
 use super::{Nemesis, STEP_LIMIT};
+use crate::workload::admin::failure_of;
 use crate::workload::traffic::sorted_reads;
 
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -44,9 +46,10 @@ impl Nemesis {
             return Ok(format!("{member} returned the injected error: {error}"));
         }
         if class_of(&request, &outcome) == Class::Unknown && process.has_exited().await {
+            self.step_notes.note_interruption();
             return Ok(format!("{member} exited before it responded"));
         }
-        let did = if is_last_word(&request, &outcome) {
+        let did = if failure_of(&outcome) == Some(StepOutcome::Rejected) {
             "rejected the request"
         } else {
             "did not respond"

@@ -8,7 +8,7 @@ use checker::run::Class;
 use scenarios::plan::{Act, Action, about};
 
 use super::{ContextEvent, Focus, Relevance};
-use crate::faults::{FaultSpan, FaultState};
+use crate::faults::FaultSpan;
 use crate::recorded::Recorded;
 use crate::story::event::effect_at_start;
 use crate::{LogEntry, clip, clock};
@@ -115,18 +115,20 @@ fn step(recorded: &Recorded<'_>, span: &FaultSpan<'_>, focus: &Focus<'_>) -> Opt
             .is_some_and(|step| matches!(step.action, Action::Arm(_) | Action::DelayThreads(_)));
     // The end of a fault is part of the fault's own event.
     let ends_fault = row.is_some_and(|row| row.after.is_some());
-    if !span.was_done() || only_arms || ends_fault || span.kind() == Some(FaultAction::NoEffect) {
+    if !span.was_done() || only_arms || ends_fault {
         return None;
     }
     let effect = row
         .map(|row| row.effect)
         .filter(|effect| !effect.is_empty());
-    let text = match (&span.trigger, effect, span.state) {
+    let text = match (&span.trigger, effect, span.outcome) {
         (Some(trigger), ..) => match file_name(span) {
             Some(file) => format!("{trigger} on {file}"),
             None => trigger.clone(),
         },
-        (.., FaultState::Failed) => format!("began step {}, which failed", span.action),
+        (.., outcome) if outcome.is_failure() => {
+            format!("began step {}, which failed", span.action)
+        }
         (_, Some(effect), _) if span.targets.len() == 1 => {
             effect_at_start(span.action, effect).to_owned()
         }
@@ -181,9 +183,8 @@ fn changes_state_during_fault(
 }
 
 /// The file on which an armed system call was hit.
-fn file_name<'a>(span: &FaultSpan<'a>) -> Option<&'a str> {
-    let (_, path) = span.details.first()?.split_once(", /")?;
-    path.rsplit('/').next()
+fn file_name<'s>(span: &'s FaultSpan<'_>) -> Option<&'s str> {
+    span.file.as_ref()?.rsplit('/').next()
 }
 
 /// When the target of a step or an armed fault that kills it exited. The exit can be recorded after the step's end, and
@@ -225,17 +226,11 @@ fn step_detail(recorded: &Recorded<'_>, span: &FaultSpan<'_>) -> String {
     let last = later
         .filter(|later| later.step == span.step)
         .find(|later| later.targets == span.targets);
-    let last = last.map(|last| {
-        format!(
-            "at {}, {}",
-            clock::moment(last.from),
-            last.details.join("; ")
-        )
-    });
+    let last = last.map(|last| format!("at {}, {}", clock::moment(last.from), last.detail));
     let parts = until
         .as_deref()
         .into_iter()
-        .chain(span.details.iter().copied())
+        .chain(Some(span.detail).filter(|detail| !detail.is_empty()))
         .chain(last.as_deref());
     // A step that fails because of a crash quotes the member's log, line by line.
     let text = Vec::from_iter(parts).join("; ");

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::Path;
 
-use checker::history::{FaultPhase, FaultRecord};
 use checker::known::Failure;
 use checker::run::Recorded;
 use checker::verdict::Judgement;
@@ -24,16 +23,12 @@ impl Onset {
         let Some(first) = times.min() else {
             return Ok(None);
         };
-        let faults = Recorded::read(dir)?.faults.list;
-        let begun = faults.iter().filter_map(|record| match record {
-            FaultRecord::Fault {
-                step,
-                at,
-                phase: FaultPhase::Begin,
-                ..
-            } if *at <= first => Some(step + 1),
-            _ => None,
-        });
+        let recorded = Recorded::read(dir)?;
+        let begun = recorded
+            .steps()
+            .into_iter()
+            .filter(|step| step.began.is_some_and(|at| at <= first))
+            .map(|step| step.index + 1);
         Ok(Some(Self {
             steps_begun: begun.max().unwrap_or(0),
             at_ms: first / 1_000_000,

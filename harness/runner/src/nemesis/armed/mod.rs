@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use checker::history::{FaultAction, FaultPhase};
+use checker::history::{HitKind, StepResult};
 use client::recorder::Recorder;
 use failpoints::process::Handle;
 use failpoints::trace::ReleasedBy;
@@ -369,7 +370,7 @@ impl FaultWatcher {
                     continue;
                 }
             };
-            let detail_text = match happening {
+            let hit = match happening {
                 None => return held.finish(armed.process.is_running()).await,
                 Some(Happening::TracerKilled) => {
                     let why = tracer_killed(&armed.member);
@@ -387,11 +388,14 @@ impl FaultWatcher {
                     recorded += 1;
                     (recorded <= HITS_RECORDED_MAX).then(|| {
                         let mut detail = format!("{}: hit {number}", self.fault);
-                        if let Some((thread, path)) = at {
-                            let _ = write!(detail, ", thread {thread}");
-                            let _ = path.map(|path| write!(detail, ", {path}"));
+                        let Some((thread, path)) = at else {
+                            return (StepResult::of_hit(HitKind::Failpoint, None), detail);
+                        };
+                        let _ = write!(detail, ", thread {thread}");
+                        if let Some(path) = &path {
+                            let _ = write!(detail, ", {path}");
                         }
-                        detail
+                        (StepResult::of_hit(HitKind::Thread, path), detail)
                     })
                 }
                 Some(Happening::Released {
@@ -410,16 +414,19 @@ impl FaultWatcher {
                     };
                     let fault = &self.fault;
                     let length = length.as_millis();
-                    Some(format!("{fault}: held for {length} ms {others}"))
+                    Some((
+                        StepResult::of_hit(HitKind::Release, None),
+                        format!("{fault}: held for {length} ms {others}"),
+                    ))
                 }
             };
-            if let Some(detail) = detail_text {
+            if let Some((result, detail)) = hit {
                 let members = [armed.member.clone()];
-                let record = self.recorder.fault(
+                let record = self.recorder.end_step(
                     self.step,
                     FaultAction::Hit.name(),
                     &members,
-                    FaultPhase::End,
+                    result,
                     detail,
                 );
                 if record.await.is_err() {

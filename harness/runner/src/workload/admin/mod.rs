@@ -29,7 +29,7 @@ use self::client_auth::ClientAuth;
 use self::leftovers::Leftovers;
 pub(crate) use self::responsiveness::Responsiveness;
 use self::step_requests::RetryTimer;
-pub(crate) use self::step_requests::StepRequests;
+pub(crate) use self::step_requests::{StepRequests, failure_of};
 use crate::cluster::{Cluster, MemberEnded};
 use crate::workload::preload::Preloaded;
 use crate::workload::traffic::recent_writes::RecentWrites;
@@ -477,6 +477,9 @@ impl Admin {
         if let Some(Response::Status(status)) = outcome.response() {
             self.cluster
                 .note_data_bytes(status.db_size.try_into().unwrap_or(0));
+        }
+        if let Some(step) = &self.step {
+            step.note_failure(sender.purpose, &outcome);
         }
         if let Some(changed) = changed {
             self.left.note(&changed, &outcome);

@@ -4,10 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use api::errors::messages::is_timeout;
+use checker::history::{ErrorOrigin, StepOutcome};
 use checker::history::{MaintenanceRequest, Outcome, Purpose, Request};
 use checker::run::is_last_word;
 
 use super::Admin;
+use crate::nemesis::is_unavailable;
 
 /// How long a background step waits for later steps to heal the fault that interrupted it.
 const OUTAGE_LIMIT: Duration = Duration::from_secs(300);
@@ -20,6 +23,8 @@ struct State {
     receivers: BTreeSet<String>,
     /// Whether the latest request got an error that a retry would not change.
     is_rejected: bool,
+    /// How the latest request for the step's own operation failed, if it did.
+    failure: Option<StepOutcome>,
     /// When the step began, if it runs in the background.
     background_since: Option<u64>,
 }
@@ -42,6 +47,17 @@ impl StepRequests {
         self.state().is_rejected
     }
 
+    /// Whether the step's latest request was rejected or timed out.
+    pub(crate) fn failure(&self) -> Option<StepOutcome> {
+        self.state().failure
+    }
+
+    pub(super) fn note_failure(&self, purpose: Purpose, outcome: &Outcome) {
+        if purpose == Purpose::Nemesis {
+            self.state().failure = failure_of(outcome);
+        }
+    }
+
     pub(super) fn note_request(&self, purpose: Purpose, member: &str, request: &Request) {
         let is_status = matches!(request, Request::Maintenance(MaintenanceRequest::Status));
         if purpose == Purpose::Nemesis && !is_status {
@@ -51,6 +67,23 @@ impl StepRequests {
 
     pub(super) fn note_outcome(&self, request: &Request, outcome: &Outcome) {
         self.state().is_rejected = outcome.response().is_none() && is_last_word(request, outcome);
+    }
+}
+
+/// `None` for a response, and for an error that is neither a rejection nor a timeout.
+pub(crate) fn failure_of(outcome: &Outcome) -> Option<StepOutcome> {
+    let Outcome::Error {
+        origin, message, ..
+    } = outcome
+    else {
+        return None;
+    };
+    if *origin == ErrorOrigin::Deadline || is_timeout(message) {
+        Some(StepOutcome::TimedOut)
+    } else if *origin == ErrorOrigin::Server && !is_unavailable(message) {
+        Some(StepOutcome::Rejected)
+    } else {
+        None
     }
 }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use api::errors::is_member_not_found;
 use checker::history::{ClusterRequest, Purpose, Request};
+use checker::history::{Effect, EffectKind, ObservationRecord};
 use futures_util::future::join_all;
 
 use super::CHANGE_LIMIT;
@@ -50,16 +51,14 @@ pub(super) async fn repair(admin: &Admin) -> anyhow::Result<()> {
         } else {
             restart_on_original(admin, member).await
         };
-        let note = repaired.map_or_else(
+        let repair = repaired.map_or_else(
             |error| format!("could not be repaired: {error:#}"),
             str::to_owned,
         );
-        admin
-            .recorder()
-            .note(format!(
-                "{member} did not serve on its altered files, and {note}"
-            ))
-            .await?;
+        let recorder = admin.recorder();
+        let kind = EffectKind::NotServedOnAlteredFiles { repair };
+        let effect = Effect::new(recorder.clock().now(), member, kind);
+        recorder.observe(ObservationRecord::Effect(effect)).await?;
     }
     Ok(())
 }
