@@ -255,7 +255,9 @@ fn judge_reports(
     if rulings.has_damaged_member {
         damaged = rest.damaged_by_bugs();
         rulings.tainted.extend(rest.settle(run, &mut reports));
-        listed.push((DAMAGED_MEMBERS.to_owned(), rest.describe_attribution()));
+        if !damaged.is_empty() {
+            listed.push((DAMAGED_MEMBERS.to_owned(), rest.describe_attribution()));
+        }
         listed.extend(
             rest.describe_defect()
                 .map(|text| (FIRST_DEFECT.to_owned(), text)),

@@ -226,6 +226,7 @@ pub struct Facts {
     #[serde(skip_serializing_if = "is_default")]
     pub resembles: Vec<String>,
     /// For the reason of an inconclusive check: whether the run's violations may have caused all that the check found.
+    /// For a violation: whether it is etcd's own detection of diverged data.
     #[serde(skip_serializing_if = "is_default")]
     pub follows_violation: bool,
 }

@@ -57,6 +57,19 @@ impl FaultSpan<'_> {
         )
     }
 
+    /// For a hit that holds a thread, its fault and the longest that the hold lasts, in nanoseconds.
+    pub(crate) fn hold<'p>(&self, plan: &'p Plan) -> Option<(&'p Arm, u64)> {
+        let Action::Arm(arm) = &plan.steps.get(self.step)?.action else {
+            return None;
+        };
+        match (&arm.act, self.hit?) {
+            (Act::Hold { for_ms }, HitKind::Thread | HitKind::Failpoint) => {
+                Some((arm, for_ms.saturating_mul(1_000_000)))
+            }
+            _ => None,
+        }
+    }
+
     /// Describes the step briefly, for example `kill m2`.
     pub(crate) fn words(&self) -> String {
         if let Some(trigger) = &self.trigger {

@@ -80,7 +80,7 @@ pub use page::{PAGE_BYTES_MAX, html, html_with, html_with_segments};
 pub use story::focus;
 pub use story::{
     Bug, Context, ContextEvent, Crash, CrashKind, FailedStep, Guarantees, Landing, Operation, Part,
-    Proof, RaftState, RaftStates, Relevance, Request, Story, store_of,
+    Proof, RaftState, RaftStates, Relevance, Request, Role, Story, Transfer, Trigger, store_of,
 };
 #[doc(hidden)]
 pub use story::{DatabaseEvidence, WrongWrite};

@@ -151,6 +151,9 @@ pub(crate) fn write_steps(text: &mut Text<'_>, story: &Story, limits: &Limits) {
     {
         text.row(if index == 0 { "Crashes" } else { "" }, line);
     }
+    if let Some(line) = story.observed_line() {
+        text.row("Cluster", &line);
+    }
     if let Some(line) = story.failed_step_line() {
         text.row("Plan", &limits.shorten(&line));
     }
@@ -224,8 +227,7 @@ pub(crate) fn write_story(text: &mut Text<'_>, story: &Story, limits: &Limits) {
     }
 }
 
-/// The paragraph below the headline. In short, a known bug gets one sentence, after what led to it unless the row of
-/// crashes says that. A crash state is not in that row.
+/// The paragraph below the headline. In short, a known bug gets one sentence, after what led to it.
 fn explanation(story: &Story, limits: &Limits) -> String {
     let shorten = |text| shorten(text, TERMINAL - 2, limits.about_lines);
     let guarantees = &story.guarantees;
@@ -233,13 +235,7 @@ fn explanation(story: &Story, limits: &Limits) -> String {
         Some(cause) if !limits.is_detailed => cause,
         _ => return shorten(&story.about),
     };
-    let has_landed = guarantees
-        .crashes
-        .iter()
-        .any(|crash| crash.landing.is_some());
-    if has_landed && guarantees.proved != Guarantee::Recovers.name() {
-        return cause.clone();
-    }
+
     format!("{} {cause}", shorten(&guarantees.before_cause))
         .trim_start()
         .to_owned()

@@ -45,6 +45,7 @@ symptoms! {
     // `Other` was released as 11, and serde needs it to be the last variant.
     DroppedEntry = 12 "dropped-entry" "its database had writes that a forced start cut from its WAL, so new members lack them";
     RejectedTokens "rejected-tokens" "it rejected the tokens that it had just issued";
+    RevokedWhenDeposed "revoked-when-deposed" "it proposed to revoke leases while another member led";
 }
 
 impl DefectSymptom {
@@ -55,6 +56,7 @@ impl DefectSymptom {
             self,
             Self::MissingPermissions
                 | Self::RejectedTokens
+                | Self::RevokedWhenDeposed
                 | Self::DamagedDatabase
                 | Self::WrongResponse
                 | Self::Other

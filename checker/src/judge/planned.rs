@@ -195,11 +195,13 @@ pub(super) fn missing(run: &Run<'_>) -> Vec<Finding> {
     progress.failed_steps += unplanned.len();
     progress.failures.extend(unplanned.into_values());
 
-    let mut missing = results.skipped;
+    // A failed step leads, since it may be why a fault was never hit.
+    let mut missing = Vec::new();
     if let Some(mut finding) = progress.failure_finding() {
         finding.facts.circumstances = results.first_failure;
         missing.push(finding);
     }
+    missing.extend(results.skipped);
     missing.extend(progress.silence_finding());
     if run.recorded.observations.is_whole()
         && !is_within_round(run)

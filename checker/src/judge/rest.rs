@@ -4,28 +4,26 @@
 //! So none tries. The member is [left out](Run::records_without) from its damage on, and the checks run again. The violations
 //! that are gone belong to the cause of the damage, which is a known bug or a corrupted value. Those that remain do not.
 //!
-//! A damaged member's failed expectations belong to the bug too. Its crashes do not: a crash must match a
-//! signature. Damage ends with a restore from a sound member; injected damage also ends when the database is
-//! replaced. Without etcd's `info` log, every member that joined or fell behind counts as having received a snapshot.
+//! A damaged member's failed expectations belong to the bug too, and so does etcd's own detection of the damage. Any other
+//! crash must match a signature. Damage ends with a restore from a sound member; injected damage also ends when the
+//! database is replaced. Without etcd's `info` log, every member that joined or fell behind counts as having received a snapshot.
 //! If a bug loses the last writes of the whole cluster, only the responses from those writes to the restart are left
-//! out.
+//! out. If a deposed leader has revoked leases, nothing is left out, and its [`revocations`] are added as requests.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use api::errors::is_corrupt;
-
 use super::excuses::{self, Cause};
 use super::majority::withdraw_disproved_blame;
 use super::{OF_RESPONSES, Options, run_every_check};
-use crate::history::ProcessEventKind;
 use crate::history::words::{and, moment};
+use crate::history::{Asked, ObservationRecord, ProcessEventKind};
 use crate::known::defects::{self, Occurrence};
 use crate::known::{
     self, BugCause, Excuse, Frequency, KnownBug, Members, Names, Part, Rejudged, Violation,
-    leader_before,
+    leader_before, revocations,
 };
-use crate::run::{Damage, Run};
+use crate::run::{Damage, Run, WalEntry};
 use crate::verdict::{CheckReport, Finding, FindingKind, Guarantee, Verdict};
 
 /// How often a signature may add damage. The run is judged again each time.
@@ -99,6 +97,8 @@ impl<'b> Source<'b> {
 #[derive(Default)]
 pub(super) struct Rest<'b> {
     sources: Vec<Source<'b>>,
+    /// The requests that stand for a deposed leader's revocations.
+    added: Vec<Asked>,
     /// The checks' reports on the rest. Empty if no member is damaged.
     reports: Vec<CheckReport>,
 }
@@ -119,8 +119,13 @@ impl<'b> Rest<'b> {
             .map(Source::Bug);
         let injected = excuses::corrupted_values(run).into_iter();
         let injected = injected.map(|(cause, damage)| Source::Injected(cause, damage));
+        let (revoked, added) = revocations::of_deposed_leaders(run, bugs).unzip();
         let mut rest = Self {
-            sources: recorded.chain(injected).collect(),
+            sources: recorded
+                .chain(injected)
+                .chain(revoked.map(Source::Bug))
+                .collect(),
+            added: added.unwrap_or_default(),
             reports: Vec::new(),
         };
         if !rest.sources.is_empty() {
@@ -167,7 +172,9 @@ impl<'b> Rest<'b> {
     }
 
     fn judge(&mut self, run: &Run<'_>, options: &Options<'_>) {
-        let records = run.records_without(&self.damage());
+        let mut records = run.records_without(&self.damage());
+        let added = self.added.iter().cloned().map(ObservationRecord::Asked);
+        records.observations.list.extend(added);
         let mut rest = run.part(&records);
         rest.unjudged_members = self.lost_members();
         (self.reports, _) = run_every_check(&mut rest, options);
@@ -227,8 +234,12 @@ impl<'b> Rest<'b> {
         let finding = violation.finding;
         let blamed = finding.odd.iter().cloned().collect();
         let cited = known::involved(run, finding);
+        let is_revoked = run
+            .wal_entry_of(finding)
+            .is_some_and(WalEntry::is_of_deposed_leader);
         self.sources.iter().min_by_key(|source| {
             Reverse((
+                is_revoked && source.damage().is_empty(),
                 source.has_part_in(run, finding, &blamed),
                 source.has_part_in(run, finding, &cited),
                 source.covers(violation),
@@ -236,19 +247,18 @@ impl<'b> Rest<'b> {
         })
     }
 
-    /// The damage that causes a violation on a sound member: a damaged leader expires the wrong leases, and nobody serves
-    /// while the damaged members of a quorum are down, or after a CORRUPT alarm.
+    /// The damage that causes a violation on any member: etcd detects it, a damaged leader expires the wrong leases, and
+    /// nobody serves while the damaged members of a quorum are down.
     fn acting_on_all(&self, run: &Run<'_>, violation: &Violation<'_>) -> Option<&Source<'b>> {
         let finding = violation.finding;
         let at = finding.at.unwrap_or(u64::MAX);
         let is_cause = |damage: &Damage| match (violation.guarantee, finding.finding_kind()) {
+            _ if finding.facts.follows_violation => damage.since <= at,
             (Guarantee::Lease, _) => {
                 damage.lasts_at(at) && leader_before(run, finding) == Some(&damage.member)
             }
             (Guarantee::Live, Some(FindingKind::Unserved)) => {
-                damage.since <= at
-                    && (self.is_quorum_down(run, at)
-                        || run.ops.iter().any(|op| op.failed_with(is_corrupt)))
+                damage.since <= at && self.is_quorum_down(run, at)
             }
             _ => false,
         };
@@ -349,7 +359,11 @@ impl<'b> Rest<'b> {
     pub(super) fn describe_attribution(&self) -> String {
         let damage = self.occurrences().flat_map(|own| &own.damage);
         let ends: Option<Vec<_>> = damage.map(|damage| damage.until).collect();
-        let bugs: BTreeSet<_> = self.occurrences().map(|own| &own.cause.bug.name).collect();
+        let bugs: BTreeSet<_> = self
+            .occurrences()
+            .filter(|own| !own.damage.is_empty())
+            .map(|own| &own.cause.bug.name)
+            .collect();
         let members = self
             .damaged_by_bugs()
             .into_iter()

@@ -196,6 +196,7 @@ impl<'b> BugExcuse<'b> {
         let can_follow = |guarantee: &Guarantee| match guarantee {
             Guarantee::ProcessStaysUp => false,
             Guarantee::Recovers => true,
+            Guarantee::Limits if defects::own_error(bug).is_some() => true,
             _ => !bug.damages_state() || bug.can_break(*guarantee),
         };
         let part = Part::Guarantees(Guarantee::ALL.into_iter().filter(can_follow).collect());
@@ -216,6 +217,9 @@ impl<'b> BugExcuse<'b> {
         let bug = self.cause.bug;
         if !self.covers(violation) {
             return false;
+        }
+        if guarantee == Guarantee::Limits && !bug.can_break(guarantee) && bug.damages_state() {
+            return defects::own_error(bug).is_some_and(|error| finding.says.contains(error));
         }
         if bug.damages_state() {
             // A member recovers the wrong state that it already has.
@@ -549,42 +553,26 @@ fn exposure<'b>(run: &Run<'_>, bug: &'b KnownBug) -> Option<Excuse<&'b KnownBug>
     })
 }
 
-/// The names of the bugs whose symptom a violation has, although the run lacks evidence of their cause. If the message or the
-/// site of a crash fits some, or a whole signature does, the bugs that list only its kind are left out.
+/// The names of the bugs whose symptom a violation has, and whose trigger the run had, although on other members.
 pub(crate) fn resembled(
     run: &Run<'_>,
     violation: &Violation<'_>,
     bugs: &[KnownBug],
 ) -> Vec<String> {
     let finding = violation.finding;
-    let with_symptom = |is_specific: &dyn Fn(&Signature) -> bool| -> Vec<_> {
-        let has_symptom = |bug: &&KnownBug| {
-            bug.signatures()
-                .any(|signature| signature.describes(finding) && is_specific(signature))
-                && bug
-                    .in_release(run, finding, Scope::ProducersSince(0))
-                    .is_some()
-        };
-        let bugs = bugs.iter().filter(has_symptom);
-        bugs.map(|bug| bug.name.clone()).collect()
+    let is_alike = |signature: &Signature| {
+        (!signature.what.is_empty() || signature.identifies_crash())
+            && signature.describes(finding)
+            && signature.was_triggered_anywhere(run, finding)
     };
-    let closest = with_symptom(&|signature| {
-        signature.identifies_crash() || signature.matches(run, violation.guarantee, finding)
-    });
-    if !closest.is_empty() {
-        return closest;
-    }
-    // That a member exited or does not serve says too little. The last precondition then belongs to the symptom.
-    let is_vague = finding.kinds().any(|kind| {
-        matches!(
-            kind.finding_kind(),
-            Some(FindingKind::Exit | FindingKind::Unserved)
-        )
-    });
-    with_symptom(&|signature| {
-        let is_met = |name: &String| preconditions::find(name, run, finding, 0).is_some();
-        !signature.what.is_empty() && (!is_vague || signature.after.last().is_some_and(is_met))
-    })
+    bugs.iter()
+        .filter(|bug| bug.signatures().any(is_alike))
+        .filter(|bug| {
+            bug.in_release(run, finding, Scope::ProducersSince(0))
+                .is_some()
+        })
+        .map(|bug| bug.name.clone())
+        .collect()
 }
 
 /// A scenario's bug as the cause of a violation. `None` if it cannot have caused it.

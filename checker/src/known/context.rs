@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use super::detection::is_detection;
 use super::releases::{self, Scope};
 use crate::checks::describe_status;
 use crate::history::{EffectKind, How, ObservationRecord, Phase, is_fatal_line, is_panic_line};
 use crate::run::{Recorded, Run};
 use crate::verdict::{FailurePhase, Finding, Guarantee};
 
-/// A violation with its time and phase, the role of its faulty members, and the releases that produced it.
+/// A violation with its time and phase, the role of its faulty members, its WAL entry, and the releases that produced it.
 pub(crate) fn with_context(run: &Run<'_>, guarantee: Guarantee, finding: &Finding) -> Finding {
     let last_response = || finding.cited().filter_map(|id| run.op(id)?.ret).max();
     let mut finding = Finding {
@@ -19,6 +20,10 @@ pub(crate) fn with_context(run: &Run<'_>, guarantee: Guarantee, finding: &Findin
     finding.role = role(run, &finding).unwrap_or_default().to_owned();
     if matches!(guarantee, Guarantee::ProcessStaysUp | Guarantee::Live) {
         add_phase(run, &mut finding);
+    }
+    finding.facts.follows_violation = is_detection(run, guarantee, &finding);
+    if let Some(entry) = run.wal_entry_of(&finding) {
+        finding.explanation.push(entry.describe());
     }
     if guarantee == Guarantee::Live {
         finding.facts.circumstances.blocked = blocked_functions(run);

@@ -139,6 +139,12 @@ pub(super) fn of_rejected_tokens<'b>(
         .collect()
 }
 
+/// Part of the error with which a bug's defect rejects requests, if the member stays judged.
+pub(super) fn own_error(bug: &KnownBug) -> Option<&'static str> {
+    let (symptom, _) = bug.defect()?;
+    (symptom == DefectSymptom::RejectedTokens).then_some("invalid auth token")
+}
+
 /// When a member last loaded its state into memory: at its start, or from a snapshot.
 fn last_load(run: &Run<'_>, member: &str, before: u64) -> u64 {
     let snapshots = all_effects(run)

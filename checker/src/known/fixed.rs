@@ -5,18 +5,13 @@
 use super::attribution::KnownBug;
 use super::defects;
 use super::members::involved;
-use super::signature::Signature;
 use crate::run::Run;
 use crate::verdict::{Finding, Guarantee, Judgement};
 
 /// The evidence for a bug, weakest first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Evidence {
-    /// The message or the site of a crash, without the events that lead to it.
-    CrashText,
-    Signature {
-        preconditions: usize,
-    },
+    Signature { preconditions: usize },
     Defect,
 }
 
@@ -33,12 +28,7 @@ pub fn matching<'b>(
         found.extend(
             signature_evidence(run, bug, guarantee, finding).map(|evidence| (evidence, bug)),
         );
-        let has_text =
-            |signature: &Signature| signature.identifies_crash() && signature.describes(finding);
-        // A bug of the release with the same symptom is the likelier cause.
-        if finding.facts.resembles.is_empty() && bug.signatures().any(has_text) {
-            found.push((Evidence::CrashText, bug));
-        }
+
         if can_follow_damage(bug, guarantee) {
             found.extend(evidence_of_damage(run, judgement, bug).map(|evidence| (evidence, bug)));
         }

@@ -19,6 +19,7 @@
 mod attribution;
 mod context;
 pub(crate) mod defects;
+mod detection;
 mod excuse;
 mod failure;
 #[doc(hidden)]
@@ -28,6 +29,7 @@ mod loss;
 mod members;
 mod preconditions;
 mod releases;
+pub(crate) mod revocations;
 mod signature;
 mod symptom;
 mod target;

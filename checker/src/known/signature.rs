@@ -230,6 +230,24 @@ impl Signature {
         Some(triggers)
     }
 
+    /// Whether the preconditions were met before a finding by any members. An unknown cause cannot be looked for.
+    pub(super) fn was_triggered_anywhere(&self, run: &Run<'_>, finding: &Finding) -> bool {
+        let mut known = self.clone();
+        known
+            .after
+            .retain(|name| Precondition::from_name(name) != Some(Precondition::UnknownCause));
+        let on_any_member = Finding {
+            odd: Vec::new(),
+            members: run
+                .rosters()
+                .flat_map(|(_, members)| members)
+                .map(|member| member.name.clone())
+                .collect(),
+            ..finding.clone()
+        };
+        known.triggers(run, &on_any_member).is_some()
+    }
+
     /// Whether the members in which the bug occurs can be the majority.
     fn can_outvote(&self) -> bool {
         self.preconditions().any(Precondition::involves_all_members)

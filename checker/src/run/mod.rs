@@ -29,6 +29,7 @@ mod steps;
 mod swaps;
 mod unmodelled;
 mod until;
+mod wal;
 mod watch;
 mod window;
 mod without;
@@ -59,6 +60,7 @@ pub use roster::Roster;
 pub(crate) use selection::{RECENT, REMEMBERED, Selection, first_and_last, keep_last};
 pub use steps::{RecordedStep, pair_steps};
 pub(crate) use until::time as time_of;
+pub use wal::{WalEntry, unexplained_revision};
 pub use watch::Watch;
 pub(crate) use window::{LocalWindows, Window};
 pub(crate) use writes::Write;
@@ -141,6 +143,9 @@ pub struct Run<'a> {
     /// Stops the searches of callers that take only a run. [`judge`](crate::judge::judge) has a flag in its options.
     #[doc(hidden)]
     pub stop: Option<Arc<AtomicBool>>,
+    /// The entries that bear on violations which no request explains, in the order of their indexes.
+    #[doc(hidden)]
+    pub wal: Vec<WalEntry>,
     /// What the lease check must report about the expiries that the linearizability check needed.
     pub(crate) early_expiry: Option<Box<Finding>>,
     /// The members whose final state is not judged, because the records [leave them out](Self::records_without).

@@ -62,6 +62,7 @@ impl<'a> Run<'a> {
             oddities,
             left_out: LeftOut::default(),
             stop: None,
+            wal: Vec::new(),
             early_expiry: None,
             unjudged_members: Default::default(),
             traffic,

@@ -25,6 +25,7 @@ mod process_stays_up;
 mod quota;
 mod recovers;
 mod refused_has_no_effect;
+mod revocations;
 mod segmented;
 mod serializable;
 mod swaps;

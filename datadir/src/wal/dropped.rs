@@ -33,6 +33,7 @@ impl Wal {
     pub fn with_entries(&self, entries: impl Iterator<Item = Entry>) -> Self {
         Self {
             files: self.files.clone(),
+            votes: self.votes.clone(),
             snapshots: self.snapshots.clone(),
             changes: self.changes.clone(),
             runs: self.runs.clone(),

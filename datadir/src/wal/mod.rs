@@ -111,6 +111,9 @@ pub struct Wal {
     pub commit: u64,
     /// The ID of the member that got this member's vote in that term, or 0.
     pub vote: u64,
+    /// The member that this one voted for in each term, as far as the WAL files go back.
+    #[doc(hidden)]
+    pub votes: BTreeMap<u64, u64>,
     /// The records of committed snapshots, oldest first.
     pub snapshots: Vec<SnapshotRecord>,
     /// The membership changes among the entries.
@@ -224,6 +227,12 @@ impl Wal {
         self.changes
             .iter()
             .any(|change| change.forced_removal().is_some())
+    }
+
+    /// The terms of the WAL's entries, also of those before a gap. A term can occur several times.
+    #[doc(hidden)]
+    pub fn terms(&self) -> impl Iterator<Item = u64> {
+        self.runs.iter().map(|run| run.term)
     }
 
     /// Streams the entries that the WAL has in a range, without those that a later term overwrote.
@@ -398,6 +407,9 @@ impl Wal {
             STATE => {
                 let state = storagepb::HardState::decode(data).ok()?;
                 (self.term, self.vote, self.commit) = (state.term, state.vote, state.commit);
+                if state.vote != 0 {
+                    self.votes.insert(state.term, state.vote);
+                }
             }
             SNAPSHOT => {
                 let storagepb::SnapshotMark { index, term } = prost::Message::decode(data).ok()?;

@@ -245,6 +245,7 @@ fn in_archives() -> Vec<&'static str> {
         "plan.toml",
         "verdict.json",
         judging::EVIDENCE,
+        judging::WAL_ENTRIES,
         judging::TARGET,
         judging::TEST_RECORD,
         segments::START,

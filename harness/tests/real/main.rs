@@ -5,6 +5,7 @@
 
 #[path = "../server.rs"]
 mod server;
+mod stories;
 mod support;
 mod survey;
 

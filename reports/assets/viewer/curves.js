@@ -53,12 +53,13 @@ export function drawCurves(sheet, paint) {
     ctx.stroke();
     ctx.restore();
   };
-  // A dashed line bridges periods without data: a restart, or a revision that rose while the member did not respond.
+  // Nothing is interpolated. A revision that changed while its member was silent or down is a dashed step at the next response.
   const silence = Math.max(250e3, (run.end - run.start) / 1000);
-  /** @type {(member: number, from: number[], until: number[]) => void} */
-  const bridge = (member, from, until) => stroke(member, differs(member, until[0]), () => {
-    ctx.moveTo(x(from[0]), y(from[1]));
-    ctx.lineTo(x(until[0]), y(until[1]));
+  /** @type {(member: number, since: number, at: number, before: number, after: number) => void} */
+  const step = (member, since, at, before, after) => stroke(member, differs(member, at), () => {
+    ctx.moveTo(x(since), y(before));
+    ctx.lineTo(x(at), y(before));
+    ctx.lineTo(x(at), y(after));
   }, [5, 3]);
   for (const { member, at, revision } of shown) {
     const last = Math.min(above(at, until), at.length - 1);
@@ -66,7 +67,8 @@ export function drawCurves(sheet, paint) {
     const isSilent = (i) => at[i + 1] - at[i] > silence && revision[i + 1] > revision[i];
     for (let i = Math.max(above(at, from) - 1, 0); i < last; ) {
       if (isSilent(i)) {
-        bridge(member, [at[i], revision[i]], [at[++i], revision[i]]);
+        step(member, at[i], at[i + 1], revision[i], revision[i + 1]);
+        i++;
         continue;
       }
       const odd = differs(member, at[i]);
@@ -80,8 +82,8 @@ export function drawCurves(sheet, paint) {
   run.curves.forEach((next, i) => {
     const before = run.curves[i - 1];
     if (before?.member !== next.member) return;
-    const last = before.at.length - 1;
-    if (sheet.shows(before.at[last], next.at[0])) bridge(next.member, [before.at[last], before.revision[last]], [next.at[0], next.revision[0]]);
+    const [at] = next.at;
+    if (sheet.shows(at, at)) step(next.member, at, at, before.revision[before.revision.length - 1], next.revision[0]);
   });
   ctx.restore();
   nameCurves(sheet, paint, y);

@@ -55,6 +55,7 @@
  * @property {{ member: string, from: number, until: number }[]} faulty
  * @property {{ started: number[], steps: Step[], events: RunEvent[] }} overview
  * @property {number | null} moment The time of the violation.
+ * @property {number | null} trigger The time of the fault that led to the violation.
  * @property {number | null} opening The number of the finding on which the timeline opens.
  * @property {string} prefix The text before the number in a client's name.
  * @property {number} start When this segment of a long run began, or 0.
@@ -207,6 +208,7 @@ export function evidenceOf(finding) {
  * @param {number} time
  */
 export function revisionAt(member, time) {
+  if (run.away.some(({ members, from, until, why }) => why === "down" && members.includes(member) && from <= time && time < until)) return undefined;
   const curve = run.curves.findLast((curve) => curve.member === member && curve.at[0] <= time);
   return curve?.revision[above(curve.at, time) - 1];
 }

@@ -1,6 +1,6 @@
 // The pane that shows the selected row in full.
 import { allFindings, findRow, findRows, run, showsFailure, sortedFindings, wrongRowsOf } from "./data.js";
-import { button, byId, element, wrongTag } from "./dom.js";
+import { button, byId, element, isFullWindow, wrongTag } from "./dom.js";
 import { orderDetails } from "./order.js";
 import { reveal, select, state, update } from "./state.js";
 import { count, countPadding, lasting, moment, sourceOf, unpadded, valueText } from "./words.js";
@@ -14,6 +14,8 @@ const TITLES = {
 };
 /** The maximum number of shortcuts to keys, and of shortcuts to leases. */
 const SHORTCUTS_MAX = 3;
+/** The pane is in sight if this many pixels of it are. */
+const PANE_HEIGHT_MIN = 240;
 
 /** @param {Row} row */
 const isRequest = ({ kind }) => kind === "request" || kind === "harness";
@@ -126,6 +128,24 @@ function recordDetails(row) {
     ...(compared ? [compared] : isRequest(row) ? titled("Response", response(row)) : response(row)),
     ...titled("Cited by", citing.map(rowLink)),
   ];
+}
+
+/**
+ * Shows the pane over the page if its own place is out of sight, on the side away from a click.
+ * @param {number} x
+ */
+export function floatDetails(x) {
+  const pane = byId("details");
+  pane.classList.remove("floating");
+  pane.classList.toggle("floating", Boolean(state.selected) && !isFullWindow() && !isPaneInSight());
+  pane.classList.toggle("left", x > innerWidth / 2);
+}
+
+const isPaneInSight = () => byId("listing").getBoundingClientRect().top + PANE_HEIGHT_MIN < innerHeight;
+
+/** Returns the pane to its place once that is in sight, or nothing is selected. */
+export function dockDetails() {
+  if (!state.selected || isFullWindow() || isPaneInSight()) byId("details").classList.remove("floating");
 }
 
 export function showDetails() {

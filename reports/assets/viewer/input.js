@@ -1,5 +1,6 @@
 // The figure's controls: the mouse selects and zooms, touch pans, and the keyboard does all three.
 import { findRow, run } from "./data.js";
+import { dockDetails, floatDetails } from "./details.js";
 import { byId, onKeys, selectAll } from "./dom.js";
 import { drawn, figure, hover, overlays, place } from "./figure.js";
 import { rowAt } from "./lanes.js";
@@ -41,8 +42,10 @@ function listenToPointer() {
   };
   figure.onpointerup = (event) => {
     const { x, time, row } = pointOf(event);
-    if (drag && Math.abs(x - drag.x) < 8) select(row);
-    else if (drag && !drag.isTouch) update({ view: [Math.min(time, drag.time), Math.max(time, drag.time)] });
+    if (drag && Math.abs(x - drag.x) < 8) {
+      select(row);
+      floatDetails(event.clientX);
+    } else if (drag && !drag.isTouch) update({ view: [Math.min(time, drag.time), Math.max(time, drag.time)] });
     endDrag();
   };
   figure.onpointercancel = endDrag;
@@ -114,6 +117,8 @@ export function startInput() {
   listenToPointer();
   listenToViewControls();
   listenToCitations();
+  addEventListener("scroll", dockDetails, { passive: true });
+  observers.push(dockDetails);
   figure.addEventListener("wheel", onWheel, { passive: false });
   onKeys(figure, {
     ...VIEW_KEYS,

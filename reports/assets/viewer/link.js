@@ -8,6 +8,16 @@ import { observers, state, update, viewOf, viewSpan } from "./state.js";
 const LINK_DELAY_MS = 150;
 let linkTimer = 0;
 
+/**
+ * Widens a view so that it also shows the fault that led to the violation.
+ * @param {number[]} view
+ */
+function withTrigger([from, until]) {
+  if (run.trigger === null || run.trigger >= from) return [from, until];
+  const margin = (until - run.trigger) / 10;
+  return [run.trigger - margin, until + margin];
+}
+
 /** Applies the fragment. Parts that are malformed, or name nothing in this run, are ignored. */
 function readLink() {
   const params = new URLSearchParams(location.hash.slice(1));
@@ -17,7 +27,7 @@ function readLink() {
   const finding = findRow(["finding", Number(params.get("finding") ?? run.opening ?? NaN)]), opening = isViewLink() ? null : finding;
   update({
     finding,
-    view: opening ? viewOf(opening) : from < until ? [from, until] : [run.start, run.end],
+    view: opening ? withTrigger(viewOf(opening)) : from < until ? [from, until] : [run.start, run.end],
     tabs: (params.get("show") ?? "").split(",").filter((tab) => run.byKind.has(tab)),
     filters: Object.fromEntries([...params].filter(([name]) => Object.hasOwn(FILTERS, name))),
     selected: opening ?? findRow([kind, Number(number)]),

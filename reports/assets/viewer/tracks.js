@@ -53,8 +53,11 @@ export function drawTracks(sheet, paint) {
   });
 }
 
+/** @param {string | undefined} label */
+const isCrash = (label) => /^(kill|power) /.test(label ?? "");
+
 /**
- * Adjacent marks share one label. A label that does not fit appears only on hover.
+ * Adjacent marks share one label, which starts with their crashes. A label that does not fit appears only on hover.
  * @type {(sheet: Sheet, paint: Paint, track: Band) => void}
  */
 function drawMarks(sheet, paint, { rows, top }) {
@@ -71,11 +74,11 @@ function drawMarks(sheet, paint, { rows, top }) {
   }
   let free = sheet.left;
   groups.forEach(({ x, end, rows }, i) => {
-    const labels = [...new Set(rows.map(({ extra }) => extra?.mark))];
+    const labels = [...new Set(rows.map(({ extra }) => extra?.mark))].sort((a, b) => Number(isCrash(b)) - Number(isCrash(a)));
     const after = (groups[i + 1]?.x ?? sheet.right + ROOM.right) - end - 10, before = x - free - 10;
     const short = [...new Set(labels.map((label) => label?.split(" ")[0]))];
-    const partial = labels.length > 1 ? [labels[0], ...short].map((name) => `${name} +${labels.length - 1}`) : [];
-    const choices = [labels.join(", "), short.join(", "), ...partial];
+    const partial = labels.length > 1 ? [labels[0], short[0]].map((name) => `${name} +${labels.length - 1}`) : [];
+    const choices = [labels.join(", "), short.join(", "), ...partial, ...(isCrash(labels[0]) ? [short[0] ?? ""] : [])];
     const words = choices.find((words) => paint.fits(words, Math.max(after, before)));
     free = end;
     if (!words) return;

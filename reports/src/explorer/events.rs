@@ -1,6 +1,8 @@
 //! Converts log lines, faults, process events and Raft entries to rows.
 
+use checker::history::HitKind;
 use checker::history::{ProcessEvent, ProcessEventKind};
+use scenarios::plan::{Act, Action};
 
 use super::row::{Kind, Row, RowId, Severity, truncate};
 use crate::faults::FaultSpan;
@@ -32,12 +34,17 @@ pub(super) fn log_row(index: usize, line: &LogEntry) -> Row<'_> {
 /// The plan's steps, and the starts and exits of processes.
 pub(super) fn fault_rows<'a>(recorded: &Recorded<'a>) -> Vec<Row<'a>> {
     let mut ids = (0..).map(|number| RowId(Kind::Fault, number));
-    let mut rows: Vec<_> = recorded.faults.iter().zip(&mut ids).map(step_row).collect();
+    let mut rows: Vec<_> = recorded
+        .faults
+        .iter()
+        .zip(&mut ids)
+        .map(|(fault, id)| step_row(recorded, fault, id))
+        .collect();
     rows.extend(recorded.run.processes().zip(ids).map(process_row));
     rows
 }
 
-fn step_row<'a>((fault, id): (&FaultSpan<'a>, RowId)) -> Row<'a> {
+fn step_row<'a>(recorded: &Recorded<'_>, fault: &FaultSpan<'a>, id: RowId) -> Row<'a> {
     let mut row = Row::new(
         id,
         fault.from,
@@ -49,8 +56,30 @@ fn step_row<'a>((fault, id): (&FaultSpan<'a>, RowId)) -> Row<'a> {
     if !fault.detail.is_empty() {
         row.result = clip(&format!("{}; {}", row.result, fault.detail));
     }
-    row.extra().mark = fault.was_done().then(|| row.text.clone());
+    row.extra().mark = step_mark(recorded, fault);
     row
+}
+
+/// The label on the timeline. It starts with the action, to which it is shortened. Arming a fault does nothing yet.
+fn step_mark(recorded: &Recorded<'_>, fault: &FaultSpan<'_>) -> Option<String> {
+    if !fault.was_done() || fault.action == "arm" || fault.hit == Some(HitKind::Release) {
+        return None;
+    }
+    if fault.trigger.is_none() {
+        return Some(clip(&fault.words()));
+    }
+    let planned = recorded
+        .report
+        .plan
+        .steps
+        .get(fault.step)
+        .map(|step| &step.action);
+    let action = match planned {
+        Some(Action::Arm(arm)) if arm.act.kills() => "kill",
+        Some(Action::Arm(arm)) if matches!(arm.act, Act::Hold { .. }) => "hold",
+        _ => "hit",
+    };
+    Some(clip(&format!("{action} {}", fault.targets.join(" "))))
 }
 
 fn process_row((event, id): (&ProcessEvent, RowId)) -> Row<'_> {

@@ -9,7 +9,7 @@ use super::row::{Expected, Kind, Row, RowId, Severity, Tag};
 use super::watches::message_at;
 use crate::imported::marked_operation;
 use crate::recorded::{CITED_MAX, Recorded};
-use crate::story::{Blame, DatabaseEvidence, first_violation, wrong_response};
+use crate::story::{Blame, DatabaseEvidence, first_finding, wrong_response};
 use crate::{Story, capital, clip};
 
 /// The maximum number of lines, keys and revisions kept of one finding.
@@ -19,8 +19,8 @@ const ITEMS_MAX: usize = 16;
 pub(super) fn rows<'a>(recorded: &Recorded<'a>, story: &'a Story) -> (Vec<Row<'a>>, Option<u64>) {
     let mut rows = Vec::new();
     let mut opening = None;
-    let first = first_violation(recorded.report.judgement);
     let replay = story.guarantees.replay();
+    let first = first_finding(recorded, &replay);
     let next_id = |rows: &[Row<'_>]| RowId(Kind::Finding, rows.len() as u64);
     for check in &recorded.report.judgement.checks {
         if matches!(check.verdict, Verdict::Violated | Verdict::Inconclusive) {

@@ -1,5 +1,6 @@
 //! Each member's revision over time: the highest revision that its current process has returned.
 
+use checker::history::ProcessEventKind;
 use serde::Serialize;
 
 use super::us;
@@ -36,11 +37,17 @@ pub(super) fn of(recorded: &Recorded<'_>, interest: &[u64]) -> Vec<Curve> {
     for (member, mut seen) in seen.into_iter().enumerate() {
         seen.sort_unstable();
         let name = recorded.members[member];
-        let events = recorded.run.processes();
-        let starts: Vec<u64> = events
+        let events: Vec<_> = recorded
+            .run
+            .processes()
             .filter(|event| event.member == name)
-            .map(|event| event.at)
             .collect();
+        let starts: Vec<u64> = events.iter().map(|event| event.at).collect();
+        // A response can be recorded just after its member's exit, or just before its start.
+        seen.retain(|(at, _)| {
+            let last = events[..starts.partition_point(|time| time <= at)].last();
+            last.is_none_or(|event| event.event == ProcessEventKind::Started)
+        });
         let same_process = |a: &(u64, i64), b: &(u64, i64)| {
             let next = starts.partition_point(|at| *at < a.0);
             starts.get(next).is_none_or(|at| *at >= b.0)

@@ -36,6 +36,8 @@ struct Figure<'a> {
     faulty: Vec<Faulty>,
     /// The time of the violation.
     moment: Option<u64>,
+    /// The time of the fault that led to the violation.
+    trigger: Option<u64>,
     /// The number of the finding on which the timeline opens.
     opening: Option<u64>,
     /// The text before the number in a client's name.
@@ -91,6 +93,11 @@ pub(crate) fn pack(recorded: &Recorded<'_>, story: &Story, files: &MemberFiles) 
             })
             .collect(),
         moment: explorer.moment.map(us),
+        trigger: story
+            .guarantees
+            .trigger
+            .as_ref()
+            .map(|trigger| us(trigger.at)),
         opening: explorer.opening,
         prefix: recorded.client_prefix(),
         start: us(recorded.start),

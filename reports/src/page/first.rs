@@ -74,11 +74,12 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
     }
 }
 
-/// Says which step failed. If the plots of a long run precede the overview, its crashes are listed here too.
+/// Says how the cluster reacted, and which step failed. If the plots of a long run precede the overview, its crashes are listed here too.
 pub(super) fn steps(story: &Story) -> Markup {
     let crashes = story.crash_lines();
     html! {
         @if story.segments.is_some() && !super::is_overview_first(story) && !crashes.is_empty() { p.small { (clip(&crashes.join(". "))) "." } }
+        @if let Some(line) = story.observed_line() { p.small { (clip(&line)) "." } }
         @if let Some(line) = story.failed_step_line() { p.small { "The plan's " (clip(&line)) "." } }
     }
 }

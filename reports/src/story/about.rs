@@ -12,7 +12,7 @@ use scenarios::bugs;
 
 use super::proof::user_of;
 use super::requests::SHORT;
-use super::sentence::{changed, leading};
+use super::sentence::{changed, has_corrupt_alarm, leading};
 use super::violation::Violation;
 use super::{Bug, Proof, Story, event, is_word_at};
 use crate::focus;
@@ -35,7 +35,13 @@ pub(super) fn explain(
     if let Some(window) = violation.crash_window {
         sentences.push(crate::crash_states::about(window));
     } else {
-        sentences.extend(event::before(recorded, violation, logs));
+        if let Some((trigger, sentence)) = event::before(recorded, violation, logs) {
+            story.guarantees.trigger = Some(trigger);
+            sentences.push(sentence);
+        }
+        if violation.check.guarantee != Guarantee::Live && has_corrupt_alarm(recorded) {
+            sentences.push("etcd raised the CORRUPT alarm, so members reject requests.".into());
+        }
         sentences.extend(locate(recorded, violation, &story.sentence));
         sentences.extend(details(recorded, violation));
         sentences.extend(alterations(recorded));
@@ -90,6 +96,7 @@ fn locate(recorded: &Recorded<'_>, violation: &Violation<'_>, headline: &str) ->
         {
             format!("One such watch was on {members}")
         }
+        Some(_) if violation.revocation.is_some() => format!("{members} proposed the revocation"),
         Some(request) => format!("The wrong response came from {}", request.member),
         None if violation.proof.is_some() => format!("The responses came from {members}"),
         None => format!("The violation was seen on {members}"),

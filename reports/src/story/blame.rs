@@ -1,7 +1,7 @@
 //! Says which of a finding's members are faulty, and by what evidence.
 //!
-//! Responses that contradict each other do not show which of them is wrong. The best evidence is a defect that the run
-//! has recorded. Next is a replay of the WAL, and then the vote of the members. Without any of these, no member is blamed.
+//! Responses that contradict each other do not show which of them is wrong. The best evidence is a WAL entry or a
+//! defect that the run has recorded. Next is a replay of the WAL, and then the vote of the members. Without any of these, no member is blamed.
 
 use checker::history::Request;
 use checker::judge::DefectiveMember;
@@ -10,11 +10,12 @@ use checker::verdict::{Finding, Guarantee};
 
 use super::DatabaseEvidence;
 use super::guarantees::violations;
+use super::revocation::Revocation;
 use super::violation::is_different_data;
 use crate::recorded::Recorded;
 
 pub(crate) struct Blame {
-    /// The faulty members. The finding names or cites each of them, unless they are unavailable.
+    /// The faulty members. The finding names or cites each of them, unless they are unavailable or have revoked a lease.
     pub(crate) members: Vec<String>,
     /// The run's defects, if the finding is attributed to one of them. All other members are then sound.
     defects: Vec<DefectiveMember>,
@@ -27,6 +28,12 @@ impl Blame {
         finding: &Finding,
         databases: &DatabaseEvidence,
     ) -> Self {
+        if let Some(revocation) = Revocation::behind(recorded, finding) {
+            return Self {
+                members: vec![revocation.proposer.to_owned()],
+                defects: Vec::new(),
+            };
+        }
         let judgement = recorded.report.judgement;
         let mut defects = DefectiveMember::all_of(judgement);
         if !defects

@@ -2,14 +2,17 @@
 //!
 //! The operation comes from the recorded requests, and never from what the plan intended. A crash is inside a request
 //! if the member that had it never responded. It is inside an addition from the request until the new member serves.
-//! Only an armed fault that fired shows the stage.
+//! Only an armed fault shows the stage: one that killed the member, or held it until the crash.
+
+use std::ops::RangeInclusive;
 
 use checker::history::words::{and, count, verb};
 use checker::history::{
-    ClusterRequest, FaultAction, How, MaintenanceRequest, Phase, ProcessEvent, ProcessEventKind,
-    Request,
+    ClusterRequest, EffectKind, FaultAction, HitKind, How, MaintenanceRequest, Phase, ProcessEvent,
+    ProcessEventKind, Request, Response,
 };
 use checker::run::{Class, Op};
+use checker::verdict::Verdict;
 use scenarios::plan::{Action, Arm, Stage, StagedOperation};
 use serde::{Deserialize, Serialize};
 
@@ -36,6 +39,29 @@ pub struct Crash {
     pub place: Option<String>,
     /// `None` if the crash fell neither into an operation nor just after one.
     pub landing: Option<Landing>,
+    /// The member's role in its last Status response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role: Option<Role>,
+    /// The member's part in a transfer of a snapshot that the crash interrupted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transfer: Option<Transfer>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Role {
+    Leader,
+    Follower,
+    Learner,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Transfer {
+    Sending,
+    Receiving,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -161,6 +187,9 @@ impl<'r, 'a> Locator<'r, 'a> {
         };
         let mut landings = self.in_requests(exit, decided);
         landings.extend(self.in_additions(decided.unwrap_or(exit.at)));
+        let crashed = decided.unwrap_or(exit.at);
+        let life = self.start_before(exit)..=crashed;
+        let hit = hit.or_else(|| self.lasting_hold(&exit.member, &life));
         let stage = hit.and_then(|(_, arm)| arm.stage());
         if let Some(stage) = stage {
             // A stage's function may also run outside its operation.
@@ -181,6 +210,8 @@ impl<'r, 'a> Locator<'r, 'a> {
             kind,
             place,
             landing: landings.into_iter().max_by_key(rank),
+            role: self.role(&exit.member, &life),
+            transfer: self.transfer(&exit.member, &life),
         })
     }
 
@@ -202,16 +233,81 @@ impl<'r, 'a> Locator<'r, 'a> {
         hits.min_by_key(|(span, _)| span.from.abs_diff(exit.at))
     }
 
+    /// When the process of an exit started.
+    fn start_before(&self, exit: &ProcessEvent) -> u64 {
+        let events = self.recorded.run.processes();
+        let earlier = events.filter(|event| event.member == exit.member && event.at < exit.at);
+        earlier.map(|event| event.at).max().unwrap_or(0)
+    }
+
+    /// The hit that still held a thread at the end of a process's `life`, and its fault.
+    fn lasting_hold(
+        &self,
+        member: &String,
+        life: &RangeInclusive<u64>,
+    ) -> Option<(&'r FaultSpan<'a>, &'a Arm)> {
+        let own = || {
+            let spans = self.recorded.faults.iter();
+            spans.filter(|span| span.targets.contains(member) && life.contains(&span.from))
+        };
+        own().rev().find_map(|span| {
+            let (arm, longest) = span.hold(self.recorded.report.plan)?;
+            let is_released = own().any(|later| {
+                later.step == span.step
+                    && later.from > span.from
+                    && later.hit == Some(HitKind::Release)
+            });
+            (!is_released && span.from.saturating_add(longest) > *life.end()).then_some((span, arm))
+        })
+    }
+
+    fn role(&self, member: &str, life: &RangeInclusive<u64>) -> Option<Role> {
+        let statuses = || {
+            let earlier = self
+                .recorded
+                .run
+                .asked()
+                .filter(|asked| asked.until <= *life.end());
+            earlier.filter_map(|asked| match asked.outcome.response()? {
+                Response::Status(status) if status.header.raft_term > 0 => Some((asked, status)),
+                _ => None,
+            })
+        };
+        let (_, own) = statuses()
+            .filter(|(asked, _)| asked.member == member && life.contains(&asked.until))
+            .max_by_key(|(asked, _)| asked.until)?;
+        // A leader that is held or cut off does not know of its successor.
+        let is_replaced = statuses()
+            .any(|(_, other)| other.leader != 0 && other.header.raft_term > own.header.raft_term);
+        match (own.learner, own.leader == own.header.member_id) {
+            (true, _) => Some(Role::Learner),
+            (false, true) if is_replaced => None,
+            (false, true) => Some(Role::Leader),
+            (false, false) => Some(Role::Follower),
+        }
+    }
+
+    fn transfer(&self, member: &str, life: &RangeInclusive<u64>) -> Option<Transfer> {
+        let count = |kind: EffectKind| {
+            let effects = self.recorded.effects.iter();
+            effects
+                .filter(|effect| {
+                    effect.effect == kind && effect.member == member && life.contains(&effect.at)
+                })
+                .count()
+        };
+        if count(EffectKind::SendingSnapshot) > count(EffectKind::StoppedSendingSnapshot) {
+            Some(Transfer::Sending)
+        } else if count(EffectKind::ReceivedSnapshot) > count(EffectKind::SavedReceivedSnapshot) {
+            Some(Transfer::Receiving)
+        } else {
+            None
+        }
+    }
+
     /// The requests that an exit interrupted, and a defragmentation that the same process had just finished.
     fn in_requests(&self, exit: &ProcessEvent, decided: Option<u64>) -> Vec<Landing> {
-        let started = self
-            .recorded
-            .run
-            .processes()
-            .filter(|event| event.member == exit.member && event.at < exit.at)
-            .map(|event| event.at)
-            .max();
-        let life = started.unwrap_or(0)..=decided.unwrap_or(exit.at);
+        let life = self.start_before(exit)..=decided.unwrap_or(exit.at);
         let recently = exit.at.saturating_sub(JUST_AFTER_NS);
         let mut landings = Vec::new();
         for &(operation, op) in &self.requests {
@@ -296,6 +392,31 @@ impl<'r, 'a> Locator<'r, 'a> {
 }
 
 impl Crash {
+    /// Describes the crash with its time and the member's state.
+    fn describe(&self) -> String {
+        let landing = self.describe_landing();
+        let mut sentence = describe_group(landing.as_deref(), &[self]);
+        let time = landing.map(|_| format!("at {}", moment(self.at)));
+        let role = self.role.map(|role| match role {
+            Role::Leader => "leader",
+            Role::Follower => "follower",
+            Role::Learner => "learner",
+        });
+        let transfer = self.transfer.map(|transfer| match transfer {
+            Transfer::Sending => "sending a snapshot",
+            Transfer::Receiving => "receiving a snapshot",
+        });
+        let facts: Vec<_> = role
+            .into_iter()
+            .chain(transfer)
+            .chain(time.as_deref())
+            .collect();
+        if !facts.is_empty() {
+            sentence += &format!(" ({})", facts.join(", "));
+        }
+        sentence
+    }
+
     /// Completes "m2 was killed …", if the records say where.
     pub(super) fn describe_landing(&self) -> Option<String> {
         let Some(landing) = &self.landing else {
@@ -345,10 +466,19 @@ impl Story {
         lines
     }
 
-    /// The crashes that landed alike, with a sentence for each group. Those outside any operation come last.
+    /// The crashes that landed alike, with a sentence for each group. Those outside any operation come last. A pass has
+    /// room to tell a few crashes one by one.
     pub(crate) fn crash_groups(&self) -> impl Iterator<Item = (String, Vec<&Crash>)> {
+        let crashes = &self.guarantees.crashes;
+        if self.verdict == Verdict::Holds && crashes.len() <= SENTENCES_MAX {
+            let each: Vec<_> = crashes
+                .iter()
+                .map(|crash| (crash.describe(), vec![crash]))
+                .collect();
+            return each.into_iter();
+        }
         let mut groups: Vec<(Option<String>, Vec<&Crash>)> = Vec::new();
-        for crash in &self.guarantees.crashes {
+        for crash in crashes {
             let landing = crash.describe_landing();
             match groups
                 .iter_mut()
@@ -359,9 +489,11 @@ impl Story {
             }
         }
         groups.sort_by_key(|(landing, _)| landing.is_none());
-        groups
+        let described: Vec<_> = groups
             .into_iter()
             .map(|(landing, group)| (describe_group(landing.as_deref(), &group), group))
+            .collect();
+        described.into_iter()
     }
 }
 

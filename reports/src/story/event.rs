@@ -1,20 +1,23 @@
 //! Names the event after which a member went wrong: "m1 was killed at 2.48 s, just after defragmentation".
 //!
-//! The event is the last fault on that member before its recorded defect, or else before the violation. That is an
-//! observation, not a proof of the cause.
+//! The event is the last fault on that member before its recorded defect, or else before the first sign of the violation. If
+//! the verdict names a bug that damages a member when it exits, the event is an exit. Otherwise it is an observation, not a
+//! proof of the cause.
 //! A kill is rarely enough to break a member, so the sentence also says what the member was doing.
 
+use checker::history::DefectSymptom;
 use checker::history::StepOutcome;
 use checker::history::words::printable;
 use checker::history::{FaultAction, How, ProcessEvent, ProcessEventKind};
 use checker::verdict::{FindingKind, Guarantee};
 use scenarios::plan::about;
 
-use super::Proof;
 use super::crashes::{JUST_AFTER_NS, Locator};
-use super::violation::Violation;
+use super::violation::{Violation, defect_of};
+use super::{Proof, Trigger};
 use crate::clock::moment;
 use crate::faults::FaultSpan;
+use crate::faults::describe_place;
 use crate::recorded::Recorded;
 use crate::{LogEntry, LogEvent};
 
@@ -22,6 +25,7 @@ use crate::{LogEntry, LogEvent};
 const RECENT_NS: u64 = 5_000_000_000;
 
 struct Event {
+    member: String,
     from: u64,
     /// When the event's direct effect ended.
     until: u64,
@@ -33,7 +37,7 @@ pub(super) fn before(
     recorded: &Recorded<'_>,
     violation: &Violation<'_>,
     logs: &[LogEntry],
-) -> Option<String> {
+) -> Option<(Trigger, String)> {
     // Log lines are counted at the end of the run, so its last fault says nothing about them.
     if violation.finding.finding_kind() == Some(FindingKind::LogLine) {
         return None;
@@ -56,7 +60,15 @@ pub(super) fn before(
         })
         .filter(|event| is_blamed || since.saturating_sub(event.until) <= RECENT_NS)
         .max_by_key(|event| event.from)
-        .map(|event| event.sentence)
+        .map(|event| {
+            (
+                Trigger {
+                    member: event.member,
+                    at: event.from,
+                },
+                event.sentence,
+            )
+        })
 }
 
 /// The earliest time at which routine maintenance can bear on the violation. A race needs it to overlap the requests or
@@ -97,18 +109,30 @@ fn last_event(
         .filter(|event| event.member == member && event.at <= latest)
         .filter(|event| event.event != ProcessEventKind::Started && event.is_planned())
         .last();
-    // A hit that kills can be recorded after the exit, so hits count only if nothing else happened.
+    let is_damaged_by_exit =
+        defect_of(recorded, violation.finding).is_some_and(DefectSymptom::is_in_files);
+    // A hit that kills can be recorded after the exit, so it counts only if nothing else happened.
     let step = spans
         .iter()
         .rev()
+        .filter(|span| span.from <= latest)
         .filter(|span| {
             span.kind() != Some(FaultAction::Defragment)
                 || span.until >= window_start
                 || span.outcome != StepOutcome::Done
         })
-        .find_map(|span| Some((*span, effect(span)?)));
+        .find_map(|span| {
+            Some((
+                *span,
+                effect(span)
+                    .map(str::to_owned)
+                    .or_else(|| describe_hold(recorded, span))?,
+            ))
+        });
     let (from, until, text) = match (exit, step) {
-        (Some(exit), step) if step.is_none_or(|(span, _)| span.from < exit.at) => {
+        (Some(exit), step)
+            if is_damaged_by_exit || step.as_ref().is_none_or(|(span, _)| span.from < exit.at) =>
+        {
             let restart = recorded.run.processes().find(|event| {
                 event.member == member
                     && event.event == ProcessEventKind::Started
@@ -124,7 +148,7 @@ fn last_event(
         (_, Some((span, effect))) => (
             span.from,
             span.until,
-            describe_step(span, effect, &spans, since),
+            describe_step(span, &effect, &spans, since),
         ),
         (_, None) => {
             let (span, trigger) = spans
@@ -150,6 +174,7 @@ fn last_event(
         ""
     };
     Some(Event {
+        member: member.to_owned(),
         from,
         until,
         sentence: format!("{member} {text}{snapshot}."),
@@ -166,6 +191,7 @@ fn last_cut_link(recorded: &Recorded<'_>, member: &str, since: u64) -> Option<Ev
     cuts.find_map(|span| {
         let (sender, _) = span.links.iter().find(|(_, receiver)| receiver == member)?;
         Some(Event {
+            member: member.to_owned(),
             from: span.from,
             until: span.until,
             sentence: format!(
@@ -181,6 +207,15 @@ fn effect(span: &FaultSpan<'_>) -> Option<&'static str> {
     about(span.action)
         .map(|row| row.effect)
         .filter(|effect| !effect.is_empty())
+}
+
+/// Describes the start of a hold, such as "was held in wal.(*WAL).Save". `None` for any other step or hit.
+fn describe_hold(recorded: &Recorded<'_>, span: &FaultSpan<'_>) -> Option<String> {
+    let (arm, _) = span.hold(recorded.report.plan)?;
+    Some(format!(
+        "was held {}",
+        printable(&describe_place(span, arm))
+    ))
 }
 
 /// Describes a step, with the partition that it fell into and the end of a pause.

@@ -1,18 +1,12 @@
-//! Names the violated guarantees, and selects the requests that show that a history is not linearizable.
-//!
-//! The headline tells the one violation that best points to the cause, which is often a diverged member. Its clients
-//! usually saw a history that is not linearizable too, and that counterexample gets a proof of its own.
+//! Names the violated guarantees, and the conditions under which they were tested.
 
 use checker::history::FaultAction;
 use checker::history::words::verb;
-use checker::judge::DefectiveMember;
 use checker::verdict::{CheckReport, Exit, Finding, FindingKind, Guarantee, Judgement, Verdict};
 use serde::{Deserialize, Serialize};
 
-use super::{
-    Blame, Crash, DatabaseEvidence, FailedStep, Proof, Story, crashes, failed_steps, proof,
-    sentence,
-};
+use super::observed;
+use super::{Crash, DatabaseEvidence, FailedStep, Proof, Story, crashes, failed_steps, sentence};
 use crate::faults::{locations, required_stages};
 use crate::grouped;
 use crate::recorded::Recorded;
@@ -37,6 +31,12 @@ pub struct Guarantees {
     /// Whether the counterexample shows a known bug that does not explain the headline.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_counterexample_unrelated: bool,
+    /// Whether the counterexample follows [`Story::proof`], since it is not the clearest proof of the headline.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_counterexample_second: bool,
+    /// The event that the first sentence of [`Story::about`] names. It precedes the proofs of the headline.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub trigger: Option<Trigger>,
     /// The sentence of [`Story::about`] that describes the known bug, if one bug explains the run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
@@ -49,6 +49,9 @@ pub struct Guarantees {
     /// The crashes that the plan caused. For a long run, those of the reported segment.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub crashes: Vec<Crash>,
+    /// For a pass, how the cluster reacted: its elections, snapshots and lost leases. For a long run, in the reported segment.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub observed: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub failed_steps: Vec<FailedStep>,
     /// The stages at which an armed fault fired, and the failpoints of faults that have no other location.
@@ -57,6 +60,15 @@ pub struct Guarantees {
     /// The stages and such failpoints at which a fault was armed, and never fired.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub missed: Vec<String>,
+}
+
+/// The fault after which a member went wrong.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Trigger {
+    pub member: String,
+    /// In nanoseconds since the start of the run.
+    pub at: u64,
 }
 
 impl Guarantees {
@@ -85,7 +97,7 @@ impl Guarantees {
         }
     }
 
-    /// Like [`Self::of`], with the counterexample, the crashes and the failed steps.
+    /// Like [`Self::of`], with what the plan did and how the cluster reacted.
     pub(super) fn of_records(recorded: &Recorded<'_>) -> Self {
         let judgement = recorded.report.judgement;
         let mut guarantees = Self::of(judgement);
@@ -102,11 +114,8 @@ impl Guarantees {
         guarantees.missed = armed.difference(&reached).cloned().collect();
         guarantees.reached = reached.into_iter().collect();
         guarantees.failed_steps = failed_steps::of(recorded.run.steps());
-        if guarantees.proved != Guarantee::Linearizable.name()
-            && let Some(finding) = smallest_counterexample(judgement)
-        {
-            guarantees.counterexample = prove(recorded, finding);
-            guarantees.is_counterexample_unrelated = unrelated_bug(judgement, finding).is_some();
+        if judgement.verdict == Verdict::Holds {
+            guarantees.observed = observed::of(recorded);
         }
         guarantees
     }
@@ -162,14 +171,14 @@ impl Guarantees {
 }
 
 impl Story {
-    /// The proofs, each with the name of its guarantee. The counterexample is first, unless it is unrelated.
+    /// The proofs, each with the name of its guarantee. The counterexample is first, unless the guarantees say otherwise.
     pub(crate) fn proofs(&self) -> impl Iterator<Item = (&str, &Proof)> {
         let guarantees = &self.guarantees;
         let mut proofs = [
             (Guarantee::Linearizable.name(), &guarantees.counterexample),
             (guarantees.proved.as_str(), &self.proof),
         ];
-        if guarantees.is_counterexample_unrelated {
+        if guarantees.is_counterexample_unrelated || guarantees.is_counterexample_second {
             proofs.reverse();
         }
         proofs
@@ -193,65 +202,4 @@ pub(super) fn violations(
         .into_iter()
         .flat_map(|check| &check.findings)
         .filter(|finding| finding.kind.is_some())
-}
-
-/// Names the finding's known bug if the headline is about another cause.
-fn prove(recorded: &Recorded<'_>, finding: &Finding) -> Option<Proof> {
-    let judgement = recorded.report.judgement;
-    let databases = DatabaseEvidence::default();
-    let blame = Blame::of(recorded, Guarantee::Linearizable, finding, &databases);
-    let mut proof = proof::of(
-        recorded,
-        Guarantee::Linearizable,
-        finding,
-        &blame,
-        &databases,
-    )?;
-    if let Some(issue) = unrelated_bug(judgement, finding) {
-        proof.lead += &format!(" This is {issue}, which does not explain the headline.");
-    }
-    Some(proof)
-}
-
-/// A finding's known bug, unless that is the headline's too.
-fn unrelated_bug<'a>(judgement: &Judgement, finding: &'a Finding) -> Option<&'a String> {
-    let (_, headline) = sentence::leading(judgement)?;
-    finding
-        .issue
-        .as_ref()
-        .filter(|issue| Some(*issue) != headline.issue.as_ref())
-}
-
-/// The linearizability violation that cites the fewest requests, preferably one with the headline's cause. Of equal
-/// ones, the clearest sets the headline's member against a sound one.
-fn smallest_counterexample(judgement: &Judgement) -> Option<&Finding> {
-    let (_, headline) = sentence::leading(judgement)?;
-    let defects = DefectiveMember::all_of(judgement);
-    let is_sound = |member: &String| defects.iter().all(|defect| defect.member != *member);
-    violations(judgement, Guarantee::Linearizable)
-        .filter(|finding| finding.cited().next().is_some())
-        .min_by_key(|finding| {
-            let has_member = headline
-                .odd
-                .iter()
-                .any(|member| finding.members.contains(member));
-            (
-                finding.issue != headline.issue,
-                finding.cited().count(),
-                !finding.members.iter().any(is_sound),
-                !has_member,
-            )
-        })
-}
-
-/// The violation of the first screen's first proof, on which the timeline opens.
-pub(crate) fn first_violation(judgement: &Judgement) -> Option<&Finding> {
-    let (check, headline) = sentence::leading(judgement)?;
-    match (check.verdict, check.guarantee) {
-        (Verdict::Violated, Guarantee::Linearizable) => Some(headline),
-        (Verdict::Violated, _) => smallest_counterexample(judgement)
-            .filter(|finding| unrelated_bug(judgement, finding).is_none())
-            .or(Some(headline)),
-        _ => None,
-    }
 }

@@ -10,7 +10,7 @@
 //! 4. [`about`](Story::about): after which event, what the member got wrong, and the known cause; may be empty.
 //! 5. [`Guarantees::counterexample`] and [`proof`](Story::proof): two to five requests each, by member and time.
 //! 6. [`context`](Story::context) and [`files`](Story::files): what was different about the faulty members.
-//! 7. [`Guarantees::crashes`] and [`Guarantees::failed_steps`]: what the plan really did.
+//! 7. [`Guarantees::crashes`], [`Guarantees::observed`] and [`Guarantees::failed_steps`]: what really happened.
 //! 8. [`command`](Story::command): reproduces the run.
 //!
 //! [`Story::parts`] splits these texts at the names of diverged members and known bugs, for highlighting.
@@ -18,6 +18,7 @@
 mod about;
 mod blame;
 mod context;
+mod counterexample;
 mod crashes;
 mod divergence;
 mod event;
@@ -28,9 +29,11 @@ pub mod focus;
 mod gaps;
 mod guarantees;
 pub(crate) mod imported;
+mod observed;
 mod proof;
 mod raft;
 mod requests;
+mod revocation;
 mod sentence;
 mod violation;
 
@@ -41,15 +44,16 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use blame::Blame;
 pub use context::{Context, ContextEvent, Relevance};
-pub use crashes::{Crash, CrashKind, Landing, Operation};
+pub use crashes::{Crash, CrashKind, Landing, Operation, Role, Transfer};
 pub(crate) use crashes::{Locator, SENTENCES_MAX as CRASH_SENTENCES_MAX};
 pub use divergence::{DatabaseEvidence, WrongWrite};
 pub use failed_steps::FailedStep;
-pub use guarantees::Guarantees;
-pub(crate) use guarantees::{NOT_LINEARIZABLE, first_violation};
+pub(crate) use guarantees::NOT_LINEARIZABLE;
+pub use guarantees::{Guarantees, Trigger};
 pub(crate) use proof::wrong_response;
 pub use proof::{Proof, Request};
 pub use raft::{RaftState, RaftStates};
+pub(crate) use violation::first_finding;
 
 use self::violation::Violation;
 use crate::recorded::Recorded;
@@ -190,6 +194,11 @@ impl Story {
                 .clone_from(&databases.faulty);
             if let Some(files) = files {
                 story.set_context(&recorded, &violation, files);
+            }
+            if let Some(counterexample) = violation.counterexample {
+                story.guarantees.counterexample = Some(counterexample.proof);
+                story.guarantees.is_counterexample_unrelated = counterexample.is_unrelated;
+                story.guarantees.is_counterexample_second = !counterexample.is_first;
             }
             story.odd = violation.odd;
             story.since = violation.since;

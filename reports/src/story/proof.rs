@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use checker::history::words::{compaction, printable, range};
+use checker::history::words::{and, compaction, printable, range};
 use checker::history::{self, Asked, Bytes, Purpose, Response, TxnOp};
 use checker::run::Op;
 use checker::verdict::{Finding, FindingKind, Guarantee, Kind};
@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::blame::{Blame, response_time};
 use super::divergence::{self, DatabaseEvidence};
 use super::requests::{Focus, SHORT, describe, refusal, sender};
+use super::revocation::Revocation;
 use super::violation::is_different_data;
 use crate::recorded::Recorded;
 
@@ -64,6 +65,18 @@ impl Proof {
         self.requests.iter().find(|request| request.odd)
     }
 
+    /// When the wrong response arrived or, if none is known as wrong, the last one.
+    pub(super) fn completed_at(&self) -> Option<u64> {
+        match self.wrong_response() {
+            Some(wrong) => wrong.until,
+            None => self
+                .requests
+                .iter()
+                .filter_map(|request| request.until)
+                .max(),
+        }
+    }
+
     /// The distinct members in the proof, sorted by name.
     pub fn members(&self) -> Vec<&str> {
         let names: BTreeSet<_> = self
@@ -113,6 +126,9 @@ pub(super) fn of(
     // The records of a finding from an earlier segment are not at hand.
     if finding.cited().next().is_none() && finding.at.is_some_and(|at| at < recorded.start) {
         return None;
+    }
+    if let Some(revocation) = Revocation::behind(recorded, finding) {
+        return Some(revocation.prove(finding, cited(recorded, guarantee, finding, blame)));
     }
     let odd = &blame.members;
     let proof = match guarantee {
@@ -210,7 +226,24 @@ fn from_auth_probes(recorded: &Recorded<'_>, finding: &Finding, odd: &[String]) 
         let text = format!("{question}: {}", refusal(&req.outcome));
         asked(req, text, odd.contains(&req.member))
     });
-    let lead = format!("{may}, whichever member is asked.");
+    let (wrong, right): (Vec<_>, Vec<_>) = cited_probes
+        .iter()
+        .partition::<Vec<&&Asked>, _>(|req| odd.contains(&req.member));
+    let lead = match (&wrong[..], right.len()) {
+        ([], _) | (_, 0) => format!("{may}, but not every member agrees."),
+        _ => {
+            let did = if wrong[0].outcome.response().is_some() {
+                "accepted"
+            } else {
+                "rejected"
+            };
+            format!(
+                "{may}, but {} {did} it, unlike {}.",
+                and(wrong.iter().map(|req| &req.member)),
+                and(right.iter().map(|req| &req.member))
+            )
+        }
+    };
     Some(Proof::new(lead, requests.collect()))
 }
 
@@ -368,6 +401,9 @@ fn impossible_order(kind: Option<FindingKind>, ops: &[&Op<'_>]) -> Option<String
 
 /// Says which rule the cited requests break.
 fn lead(recorded: &Recorded<'_>, guarantee: Guarantee, finding: &Finding) -> String {
+    if let Some(entry) = recorded.run.wal_entry_of(finding) {
+        return printable(&entry.describe());
+    }
     let kind = finding.finding_kind();
     let lead = match guarantee {
         Guarantee::Linearizable if kind == Some(FindingKind::Previous) => {

@@ -8,7 +8,9 @@ use checker::run::Op;
 use checker::verdict::{CheckReport, Finding, FindingKind, Guarantee, Judgement, Verdict};
 
 use super::blame::involved_members;
+use super::guarantees::violations;
 use super::proof::user_of;
+use super::revocation::Revocation;
 use super::violation::{Violation, is_different_data};
 use crate::capital;
 use crate::focus;
@@ -42,8 +44,8 @@ pub(super) fn rank(guarantee: Guarantee) -> usize {
     position.unwrap_or(usize::MAX)
 }
 
-/// Selects the finding for the headline: violations before inconclusive results, new ones before known ones, and
-/// harmful ones before harmless ones.
+/// Selects the finding for the headline: violations before inconclusive results, new ones before known ones, harmful
+/// ones before harmless ones, and diverged data before etcd's own detection of it.
 pub(super) fn leading(judgement: &Judgement) -> Option<(&CheckReport, &Finding)> {
     if let Some(chosen) = focus::chosen(judgement) {
         return Some(chosen);
@@ -61,7 +63,14 @@ pub(super) fn leading(judgement: &Judgement) -> Option<(&CheckReport, &Finding)>
             finding.is_none(),
             known,
             finding.is_some_and(Finding::is_harmless),
-            rank(check.guarantee),
+            // The detection still says more about the damage than the guarantees that rank lower.
+            match finding {
+                Some(finding) if finding.kind.is_some() && finding.facts.follows_violation => (
+                    rank(Guarantee::RefusedHasNoEffect),
+                    1 + rank(check.guarantee),
+                ),
+                _ => (rank(check.guarantee), 0),
+            },
         )
     };
     let broken = of(Verdict::Violated).min_by_key(first);
@@ -72,6 +81,9 @@ pub(super) fn leading(judgement: &Judgement) -> Option<(&CheckReport, &Finding)>
 /// Describes a violation in one sentence. Uses the finding's title if there is no specific wording for its kind.
 pub(super) fn broken(recorded: &Recorded<'_>, violation: &Violation<'_>) -> String {
     let Violation { check, finding, .. } = violation;
+    if let Some(headline) = violation.revocation.as_ref().and_then(Revocation::headline) {
+        return headline;
+    }
     finding
         .finding_kind()
         .and_then(|kind| {
@@ -160,6 +172,9 @@ fn ended(recorded: &Recorded<'_>, finding: &Finding) -> Option<String> {
         .unplanned_ends()
         .find(|event| event.member == member && Some(event.at) == finding.at);
     Some(match end.map(|event| event.event) {
+        _ if finding.facts.follows_violation => {
+            format!("{member} did not start, since its data differs from a peer's.")
+        }
         _ if finding.facts.data_race => format!("{member} has a data race."),
         Some(ProcessEventKind::Exited { code: 0 }) => format!("{member} exited unexpectedly."),
         Some(_) => format!("{member} crashed."),
@@ -204,7 +219,20 @@ fn not_recovered(recorded: &Recorded<'_>, check: &CheckReport) -> Option<String>
         ""
     };
     let did = verb(names.len(), one, many);
-    (!names.is_empty()).then(|| format!("{} {did}{wait} after {healed}.", and(names)))
+    let why = if has_corrupt_alarm(recorded) {
+        ", since etcd has raised the CORRUPT alarm"
+    } else {
+        ""
+    };
+    (!names.is_empty()).then(|| format!("{} {did}{wait} after {healed}{why}.", and(names)))
+}
+
+/// Whether the CORRUPT alarm kept members from serving at the end of the run.
+pub(super) fn has_corrupt_alarm(recorded: &Recorded<'_>) -> bool {
+    violations(recorded.report.judgement, Guarantee::Live)
+        .flat_map(Finding::cited)
+        .filter_map(|id| recorded.run.op(id)?.outcome)
+        .any(|outcome| matches!(outcome, history::Outcome::Error { message, .. } if message.contains("corrupt cluster")))
 }
 
 fn auth(recorded: &Recorded<'_>, finding: &Finding) -> Option<String> {

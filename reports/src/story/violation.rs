@@ -1,16 +1,19 @@
 //! The one violation that a summary tells.
 //!
 //! A broken member usually violates several guarantees, and each finding has its own members and times. A summary that
-//! mixes them contradicts itself. So [`Violation`] selects one finding, and settles its proof, members and time. The
+//! mixes them contradicts itself. So [`Violation`] selects one finding, and settles its proofs, members and time. The
 //! headline, the sentences below it and the context are all derived from that value.
 
 use std::collections::BTreeMap;
 
-use checker::history::{Asked, CrashWindow, Response};
+use checker::history::{Asked, CrashWindow, DefectSymptom, Response};
 use checker::judge::DefectiveMember;
 use checker::verdict::{CheckReport, Finding, FindingKind, Guarantee, Verdict};
+use scenarios::bugs;
 
 use super::blame::involved_members;
+use super::counterexample::Counterexample;
+use super::revocation::Revocation;
 use super::{Blame, DatabaseEvidence, Proof, proof, sentence};
 use crate::recorded::Recorded;
 
@@ -30,6 +33,8 @@ pub(super) struct Violation<'a> {
     pub(super) damaged_at: Option<u64>,
     pub(super) proof: Option<Proof>,
     pub(super) crash_window: Option<&'a CrashWindow>,
+    pub(super) revocation: Option<Revocation<'a>>,
+    pub(super) counterexample: Option<Counterexample<'a>>,
 }
 
 impl<'a> Violation<'a> {
@@ -77,7 +82,7 @@ impl<'a> Violation<'a> {
         } else {
             finding.members.clone()
         };
-        Some(Self {
+        let mut violation = Self {
             check,
             finding,
             odd,
@@ -87,8 +92,43 @@ impl<'a> Violation<'a> {
             damaged_at,
             proof,
             crash_window,
-        })
+            revocation: Revocation::behind(recorded, finding),
+            counterexample: None,
+        };
+        violation.counterexample = Counterexample::of(recorded, &violation);
+        if let Some(counterexample) = &violation.counterexample
+            && counterexample.is_first
+        {
+            violation.since = since
+                .into_iter()
+                .chain(counterexample.proof.completed_at())
+                .min();
+        }
+        Some(violation)
     }
+}
+
+/// The finding of the first screen's first proof, on which the timeline opens.
+pub(crate) fn first_finding<'a>(
+    recorded: &Recorded<'a>,
+    databases: &DatabaseEvidence,
+) -> Option<&'a Finding> {
+    let violation = Violation::of(recorded, databases)?;
+    match violation.counterexample {
+        Some(counterexample) if counterexample.is_first => Some(counterexample.finding),
+        _ => Some(sentence::leading(recorded.report.judgement)?.1),
+    }
+}
+
+/// The defect of the known bug to which the verdict attributes a finding, or else of the planted bug.
+pub(super) fn defect_of(recorded: &Recorded<'_>, finding: &Finding) -> Option<DefectSymptom> {
+    let planted = recorded.report.plan.planted.as_ref();
+    let name = finding
+        .issue
+        .clone()
+        .or_else(|| Some(bugs::named(&planted?.issue)))?;
+    let bug = bugs::record().iter().find(|bug| bug.name() == name)?;
+    Some(bug.defect.as_ref()?.symptom)
 }
 
 /// Whether a finding says that members have different revisions or key-values.

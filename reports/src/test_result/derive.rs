@@ -119,10 +119,12 @@ fn summarize_run(record: &TestRecord, report: &Report<'_>, clients: &harm::Clien
         record.end,
         CommandEnd::Exited { code: 0 } | CommandEnd::Unknown
     );
+    // A fault can also damage the store while no request is in flight.
+    let has_failed = !has_passed || report.judgement.broken().next().is_some();
     let met = exposure
         .faults
         .iter()
-        .filter(|(span, requests)| *requests > 0 || !has_passed && span.from < record.ended_at);
+        .filter(|(span, requests)| *requests > 0 || has_failed && span.from < record.ended_at);
     let ineffective = spans.iter().filter_map(|span| {
         let why = span.detail;
         match span.outcome {

@@ -11,14 +11,19 @@ use crate::{Story, clock};
 const FINDINGS_MAX: usize = 2;
 const FAULTS_MAX: usize = 3;
 
-/// Writes the result of the user's command, and then the verdict on the store.
+/// Writes the result of the user's command and the verdict on the store. The store is first if only it has failed.
 pub(crate) fn write(text: &mut Text<'_>, story: &Story, test: &TestResult, limits: &Limits) {
-    write_command(text, test);
-    if test.is_store_at_fault() {
+    if !test.is_store_at_fault() {
+        write_command(text, test);
+        list(text, "Store", std::slice::from_ref(&test.store));
+    } else if test.outcome.is_failure() {
+        write_command(text, test);
         text.end();
         write_story(text, &story.of_store(test), limits);
     } else {
-        list(text, "Store", std::slice::from_ref(&test.store));
+        write_story(text, &story.of_store(test), limits);
+        text.end();
+        write_command(text, test);
     }
     for (violation, report) in test.other_violations().take(FINDINGS_MAX) {
         list(text, "Other run", &[violation.to_owned()]);

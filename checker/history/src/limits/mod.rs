@@ -67,6 +67,7 @@ const FILES: [(&[&str], Limit); 11] = [
             "evidence.json",
             "test.json",
             "target.json",
+            "wal.json",
         ],
         document(16 * MIB),
     ),

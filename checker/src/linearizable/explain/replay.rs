@@ -137,8 +137,16 @@ impl Explainer<'_, '_> {
     /// Explains why replaying the order on the model failed. `choices` is the number of revisions without an
     /// acknowledged write for which the search had several candidates.
     pub(in super::super) fn mismatch(&self, mismatch: &Mismatch, choices: usize) -> Finding {
-        let Mismatch { revision, op, why } = mismatch;
-        let revision = *revision;
+        let revision = mismatch.revision;
+        // A request without a response was only the search's guess, so its failure proves nothing about it.
+        let is_guess = mismatch
+            .op
+            .is_some_and(|op| self.op(op).response().is_none());
+        let (op, why) = if is_guess {
+            (&None, &Reason::Unfilled { tried: 1 })
+        } else {
+            (&mismatch.op, &mismatch.why)
+        };
         let mut finding = match (op, why) {
             (Some(op), Reason::Overwrites(shown)) => self.unseen_write(*shown, *op, revision),
             (Some(op), Reason::Answer(difference, _, branch)) => {
@@ -228,11 +236,14 @@ impl Explainer<'_, '_> {
         } else {
             0
         };
-        let line = format!(
-            "No acknowledged write made revision {revision}. Of the writes with unknown result and \
-             the leases that can have expired, {tried} fit the timing and the observed \
-             key-values, but none is consistent with every response."
-        );
+        let line = if tried == 0 {
+            format!("No request explains revision {revision}.")
+        } else {
+            format!(
+                "No request explains revision {revision}. Each write without a response, and each lease that \
+                 can have expired, would contradict some response."
+            )
+        };
         let mut finding = self.finding(title, vec![first, line], &[op]);
         push_once(&mut finding.revisions, revision);
         finding

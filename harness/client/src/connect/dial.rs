@@ -1,8 +1,10 @@
 //! Opens TCP or Unix connections to one member, with or without TLS, for gRPC and HTTP.
 
 use std::io;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::SystemTime;
 
 use anyhow::anyhow;
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -30,6 +32,8 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 pub(crate) struct Dialer {
     url: ClientUrl,
     tls: Option<(TlsConnector, ServerName<'static>)>,
+    /// When the user's client certificate is valid.
+    client_validity: Option<RangeInclusive<SystemTime>>,
 }
 
 impl Dialer {
@@ -39,7 +43,11 @@ impl Dialer {
             let config = tls::client_config(options, url.transport)?;
             tls = Some((Arc::new(config).into(), server_name(&url)?));
         }
-        Ok(Self { url, tls })
+        Ok(Self {
+            url,
+            tls,
+            client_validity: tls::client_validity(options),
+        })
     }
 
     /// A dialer for a member that gauntlet started.
@@ -52,7 +60,11 @@ impl Dialer {
                 server_name(&url)?,
             ));
         }
-        Ok(Self { url, tls })
+        Ok(Self {
+            url,
+            tls,
+            client_validity: None,
+        })
     }
 
     /// A dialer for a Unix socket, without TLS.
@@ -61,7 +73,11 @@ impl Dialer {
             socket: Socket::Unix(path.to_owned()),
             transport: Transport::Plaintext,
         };
-        Self { url, tls: None }
+        Self {
+            url,
+            tls: None,
+            client_validity: None,
+        }
     }
 
     /// Creates a channel that connects on first use and reconnects after each disconnect.
@@ -87,11 +103,15 @@ impl Dialer {
         let _ = stream.flush().await;
         let mut length_and_type = [0; 4];
         let read = stream.read_exact(&mut length_and_type).await;
-        read.map_err(ConnectionFailure::of_stream)?;
+        read.map_err(|error| self.classify(error))?;
         match length_and_type {
             [.., SETTINGS_FRAME] => Ok(()),
             _ => Err(ConnectionFailure::WrongProtocol),
         }
+    }
+
+    fn classify(&self, error: io::Error) -> ConnectionFailure {
+        ConnectionFailure::of_stream(error).with_client_validity(self.client_validity.as_ref())
     }
 
     /// Connects, and offers `protocol` in the TLS handshake.
@@ -103,7 +123,7 @@ impl Dialer {
         };
         let connector = connector.with_alpn(vec![protocol.into()]);
         let stream = connector.connect(name.clone(), socket).await;
-        Ok(Box::new(stream.map_err(ConnectionFailure::of_stream)?))
+        Ok(Box::new(stream.map_err(|error| self.classify(error))?))
     }
 
     async fn open_socket(&self) -> io::Result<Box<dyn Stream>> {

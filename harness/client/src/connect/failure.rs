@@ -2,7 +2,8 @@
 
 use std::error::Error;
 use std::io;
-use std::time::{Duration, UNIX_EPOCH};
+use std::ops::RangeInclusive;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use api::errors::{is_permission_denied, is_user_empty};
 use checker::history::words::printable;
@@ -24,6 +25,8 @@ pub(crate) enum ConnectionFailure {
     WrongProtocol,
     #[error("{}", printable(&describe_tls(.0)))]
     Tls(rustls::Error),
+    #[error("{}", describe_client_dates(.0, SystemTime::now()))]
+    ClientCertificateDates(RangeInclusive<SystemTime>),
 }
 
 impl ConnectionFailure {
@@ -32,6 +35,25 @@ impl ConnectionFailure {
         match error.downcast() {
             Ok(rustls::Error::InvalidMessage(_)) | Err(_) => Self::WrongProtocol,
             Ok(error) => Self::Tls(error),
+        }
+    }
+
+    /// Blames the dates of the client's certificate, if they explain why the member rejected it. Go sends one alert for
+    /// both ends of the period, and older versions send the same as for an unknown signer.
+    pub(super) fn with_client_validity(
+        self,
+        validity: Option<&RangeInclusive<SystemTime>>,
+    ) -> Self {
+        let (Self::Tls(rustls::Error::AlertReceived(alert)), Some(validity)) = (&self, validity)
+        else {
+            return self;
+        };
+        match alert {
+            AlertDescription::CertificateExpired => Self::ClientCertificateDates(validity.clone()),
+            AlertDescription::BadCertificate if !validity.contains(&SystemTime::now()) => {
+                Self::ClientCertificateDates(validity.clone())
+            }
+            _ => self,
         }
     }
 }
@@ -61,6 +83,27 @@ pub fn explain(status: &Status) -> String {
 /// The message for a member that did not respond, with the reason from [`explain`].
 pub fn query_failure(address: &str, reason: &str) -> String {
     format!("{address} could not be queried: {reason}")
+}
+
+fn describe_client_dates(validity: &RangeInclusive<SystemTime>, now: SystemTime) -> String {
+    let (problem, remedy) = if now < *validity.start() {
+        (
+            "is not yet valid",
+            "check the clocks of this machine and of the certificate's issuer",
+        )
+    } else if now > *validity.end() {
+        ("has expired", "renew it")
+    } else {
+        (
+            "is expired or not yet valid for the member",
+            "check the member's clock, and the dates of the CAs",
+        )
+    };
+    let [from, until, now] =
+        [*validity.start(), *validity.end(), now].map(humantime::format_rfc3339_seconds);
+    format!(
+        "the certificate of --cert {problem}: it is valid from {from} until {until}, and it is now {now}; {remedy}"
+    )
 }
 
 fn describe_tls(error: &rustls::Error) -> String {
@@ -113,4 +156,46 @@ fn describe_certificate(error: &CertificateError) -> String {
         error => format!("was rejected: {error}"),
     };
     format!("the member's certificate {problem}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_dates_of_a_rejected_client_certificate_are_blamed_only_if_they_explain_it() {
+        let now = SystemTime::now();
+        let hour = Duration::from_secs(3600);
+        let past = now - 2 * hour..=now - hour;
+        let current = now - hour..=now + hour;
+        let future = now + hour..=now + 2 * hour;
+        for (alert, validity, expected) in [
+            (AlertDescription::CertificateExpired, &past, "has expired"),
+            (
+                AlertDescription::CertificateExpired,
+                &future,
+                "is not yet valid",
+            ),
+            (
+                AlertDescription::CertificateExpired,
+                &current,
+                "the member's clock",
+            ),
+            (AlertDescription::BadCertificate, &past, "has expired"),
+            (
+                AlertDescription::BadCertificate,
+                &current,
+                "--trusted-ca-file signed",
+            ),
+            (
+                AlertDescription::UnknownCA,
+                &past,
+                "--trusted-ca-file signed",
+            ),
+        ] {
+            let failure = ConnectionFailure::Tls(rustls::Error::AlertReceived(alert));
+            let text = failure.with_client_validity(Some(validity)).to_string();
+            assert!(text.contains(expected), "{text}");
+        }
+    }
 }

@@ -156,6 +156,15 @@ fn whole_wal(members: &[InspectedMember]) -> Option<&Wal> {
     whole.max_by_key(|wal| wal.last())
 }
 
+/// Whether a WAL has a request whose effect permissions decide.
+pub(crate) fn has_requests_of_users(members: &[InspectedMember]) -> bool {
+    let mut wals = members.iter().filter_map(|member| member.wal.as_ref());
+    wals.any(|wal| {
+        let mut entries = wal.entries(1..=wal.last()).map_while(Result::ok);
+        entries.any(|entry| entry.request().is_some_and(|request| is_by_user(&request)))
+    })
+}
+
 /// Whether permissions decide the effect of a request.
 fn is_by_user(request: &InternalRequest) -> bool {
     let header = request.header.as_ref();

@@ -37,6 +37,7 @@ mod startup_bugs;
 mod tests;
 mod usage;
 mod values;
+mod witness;
 
 use std::path::{Path, PathBuf};
 
@@ -52,6 +53,7 @@ pub use self::files::{Files, MemberPath, remove_unpacked_files};
 pub use self::overview::{describe_wal_entry, inspect_files, inspect_for_repair};
 pub use self::running::inspect as inspect_running;
 pub use self::salvage::{describe_restore, salvage_member, salvage_source};
+pub use self::witness::witness_entries;
 
 /// Inspects the files at `paths`, like [`inspect_with`], for members that have no separate WAL directories.
 pub fn inspect(

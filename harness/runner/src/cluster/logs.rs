@@ -163,9 +163,19 @@ pub(super) fn fatal_lines(
 }
 
 /// etcd's log messages, and the effects that they report.
-const EFFECTS: [(&str, EffectKind); 5] = [
+const EFFECTS: [(&str, EffectKind); 9] = [
     ("starting an etcd server", EffectKind::LogsSnapshots),
     ("receiving database snapshot", EffectKind::ReceivedSnapshot),
+    (
+        "received and saved database snapshot",
+        EffectKind::SavedReceivedSnapshot,
+    ),
+    ("sending database snapshot", EffectKind::SendingSnapshot),
+    ("sent database snapshot", EffectKind::StoppedSendingSnapshot),
+    (
+        "failed to send database snapshot",
+        EffectKind::StoppedSendingSnapshot,
+    ),
     ("purged", EffectKind::PurgedWal),
     (
         "data-dir used by this member must be removed",

@@ -34,6 +34,7 @@ mod story;
 mod symptoms;
 mod target;
 mod test_record;
+mod wal;
 mod wrong_writes;
 
 use std::io::ErrorKind;
@@ -64,6 +65,8 @@ pub use self::target::{TARGET, read_target, write_target};
 pub use self::test_record::{
     TEST_RECORD, TEST_SCENARIO, TEST_TITLE, read_test_record, write_test_record,
 };
+#[doc(hidden)]
+pub use self::wal::WAL_ENTRIES;
 use crate::BUILD;
 use crate::system::usage::usage;
 
@@ -232,8 +235,25 @@ fn read_optional_json<T: DeserializeOwned>(
     }
 }
 
-/// Judges one segment, without the verdicts of those before it.
-fn judge_segment(segment: &Segment, run: &mut Run<'_>, seen: Evidence) -> Judgement {
+/// Judges one segment, without the verdicts of those before it. If the WALs have evidence on its violations, judges it again.
+fn judge_segment<'a>(segment: &'a Segment, run: &mut Run<'a>, seen: Evidence) -> Judgement {
+    let judgement = judge_records(segment, run, seen.clone());
+    // After a restore, the WALs are those of another cluster.
+    let (None, None, Some(dir)) = (&segment.wal, &segment.abandoned, &segment.dir) else {
+        return judgement;
+    };
+    let entries = wal::read_from_members(dir, run, &judgement);
+    if entries.is_empty() {
+        return judgement;
+    }
+    let conformance = run.conformance.clone();
+    *run = segment.pair();
+    run.conformance = conformance;
+    run.wal = entries;
+    judge_records(segment, run, seen)
+}
+
+fn judge_records(segment: &Segment, run: &mut Run<'_>, seen: Evidence) -> Judgement {
     let plan = &segment.plan;
     run.about.releases = known_bugs::member_releases(plan, run);
     let seen = expiry::without_expiry_effects(run, seen);

@@ -10,7 +10,7 @@ use reports::test_result::{self, TestResult};
 use reports::{MemberFiles, Report, SealedSegments, Story, focus};
 
 use super::search::SearchTimer;
-use super::{StoredRun, command, measurements, read_target, story, test_record};
+use super::{StoredRun, command, measurements, read_target, story, test_record, wal};
 use crate::system::output::{self, OutputKind};
 
 const VERDICT: &str = "verdict.json";
@@ -95,6 +95,7 @@ impl<'a> Judged<'a> {
         let (dir, measured) = (self.stored.dir, self.measurements());
         output::check_in(dir, &[(VERDICT, OutputKind::RunVerdict)])?;
         measurements::write(dir, &measured)?;
+        wal::store(dir, &self.run.wal)?;
         let json = serde_json::to_vec_pretty(&self.judgement)?;
         output::write(&dir.join(VERDICT), OutputKind::RunVerdict, &json)?;
         Ok(measured)

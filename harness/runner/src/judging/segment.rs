@@ -4,12 +4,12 @@
 //! of intact keys as one digest, and up to 20 corrupt values. A finding counts such a range as one key, and may shorten
 //! preloaded values. The keys inside digests are counted separately, as `digested key-value`.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use checker::history::{Folder, ObservationRecord, Reader, Record, StreamRecord as _};
-use checker::run::{Recorded, Run};
+use checker::run::{Recorded, Run, WalEntry};
 use checker::segments::{Carryover, conclude, ends_run};
 use checker::verdict::Judgement;
 use dialect::Numbering;
@@ -17,7 +17,7 @@ use measure::{Measurements, SegmentSummary, Totals};
 use scenarios::plan::Plan;
 use tracing::debug;
 
-use super::{Evidence, conformance, judge_segment, plan_in, search};
+use super::{Evidence, conformance, judge_segment, plan_in, search, wal};
 use crate::judging::measurements::limit_settings;
 use crate::judging::sealed::{START_COMPRESSED, SegmentStart, kept};
 use crate::system::usage::usage;
@@ -28,6 +28,10 @@ pub(super) struct Segment {
     /// The history that a restore from a backup has discarded.
     pub abandoned: Option<Recorded>,
     pub start: Option<SegmentStart>,
+    /// The stored evidence from the WALs.
+    pub wal: Option<Vec<WalEntry>>,
+    /// `None` for an archive.
+    pub dir: Option<PathBuf>,
     /// How revisions were renumbered, up to the end of this segment.
     numbering: Numbering,
     /// The minor version of the records' format.
@@ -52,13 +56,16 @@ pub(crate) struct CheckedSegment {
     pub summary: SegmentSummary,
     /// `None` if this segment ends the run.
     pub next: Option<SegmentStart>,
+    wal: Vec<WalEntry>,
 }
 
 pub(crate) fn judge_sealed(
     dir: &Path,
     start: Option<SegmentStart>,
 ) -> anyhow::Result<CheckedSegment> {
-    Segment::read(dir, Folder::Dir(dir), start, search::TIMEOUT)?.check()
+    let checked = Segment::read(dir, Folder::Dir(dir), start, search::TIMEOUT)?.check()?;
+    wal::store(dir, &checked.wal)?;
+    Ok(checked)
 }
 
 impl Segment {
@@ -146,6 +153,11 @@ impl Segment {
             abandoned,
             recorded,
             start,
+            wal: wal::read_stored(folder)?,
+            dir: match folder {
+                Folder::Dir(dir) => Some(dir.to_owned()),
+                Folder::Files(_) => None,
+            },
             numbering,
             minor: format_minor(folder),
             timeout,
@@ -161,6 +173,7 @@ impl Segment {
         if let Some(start) = &self.start {
             run.continue_from(&start.checker);
         }
+        run.wal = self.wal.clone().unwrap_or_default();
         run.conformance = conformance::of(&self.plan);
         let since = if self.plan.is_hunt() || run.has_external_clients() {
             9
@@ -198,6 +211,7 @@ impl Segment {
                     .earlier_totals()
                     .after(&run, &limit_settings(&self.plan)),
             }),
+            wal: run.wal.clone(),
             judgement: conclude(&run, own),
         })
     }

@@ -354,6 +354,7 @@ impl Nemesis {
                 .map(|custom| (custom.call, custom.message.clone())),
             // The checker derives the writes of these calls only from the clients' history.
             client: matches!(request, Request::Lock(_)).then(|| self.new_lock_client()),
+            expected_error: step.rejected.clone(),
             ..Delivery::default()
         };
         if step.rejected.is_some() {

@@ -27,7 +27,7 @@ pub use crate::system::output::{if_readable, write_own as write_whole};
 pub const SUMMARY: &str = "summary.json";
 
 /// Everything that gauntlet puts at the top of a run directory.
-const CONTENTS: [&str; 25] = [
+const CONTENTS: [&str; 26] = [
     crate::crash::KEPT_STATE,
     segments::SEGMENTS_DIR,
     segments::START_COMPRESSED,
@@ -52,6 +52,7 @@ const CONTENTS: [&str; 25] = [
     "test.json",
     "tls",
     "verdict.json",
+    "wal.json",
     "witness.txt",
 ];
 

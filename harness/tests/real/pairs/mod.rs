@@ -29,6 +29,7 @@ mod overlapping;
 mod run;
 mod sound;
 mod stores;
+mod story;
 
 use std::sync::Mutex;
 use std::time::Instant;
@@ -150,7 +151,7 @@ fn test_case(installation: &Installation, case: &Case, seed: u64) -> Outcome {
     println!(
         "{outcome:?} {title}\n  {}\n  harm: {}\n  {KEPT_IN} {}\n  repeat: {binary}{SEED_VARIABLE}={seed} {CASE_VARIABLE}={} \
          cargo test --test real -- --ignored --nocapture pairs::\n    {}",
-        run.headline,
+        run.story_flaw.as_ref().unwrap_or(&run.headline),
         run.harm.as_deref().unwrap_or("none"),
         dir.keep().display(),
         case.name,

@@ -28,6 +28,8 @@ pub(super) enum Mistake {
     CompleteRunInconclusive,
     /// The summary calls a member faulty that the bug cannot have damaged.
     SoundMemberBlamed,
+    /// A failure's story names a cause after its proof or several members, or draws a member that is down.
+    WrongStory,
     /// `gauntlet ci` concludes something else from a run than its verdict says.
     JobDiffers,
     /// The fault or bug occurred in no attempt, so the case has tested nothing.
@@ -72,6 +74,9 @@ fn outcome_of(truth: Truth, machine: Machine, run: &Run) -> Option<Outcome> {
     };
     if run.checked.as_ref().map(verdicts) != Some(verdicts(judgement)) {
         return wrong(Mistake::CheckDiffers);
+    }
+    if run.story_flaw.is_some() {
+        return wrong(Mistake::WrongStory);
     }
     let has_passed = matches!(exit, Exit::Holds | Exit::Known);
     let is_accused = matches!(exit, Exit::Violated | Exit::Liveness);

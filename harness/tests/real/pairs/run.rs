@@ -28,6 +28,7 @@ pub(super) struct Run {
     pub(super) is_complete: bool,
     /// The members that the summary calls faulty, or whose responses it marks as wrong.
     pub(super) blamed: Vec<String>,
+    pub(super) story_flaw: Option<String>,
     /// The same case under `gauntlet ci`.
     pub(super) job: Option<Job>,
 }
@@ -110,6 +111,7 @@ impl Run {
             output.status.code(),
             &printed,
         );
+        run.story_flaw = super::story::find_flaw(&dir.join(RUN_DIR), &printed);
         run.harm = recorded_harm(&notes).or_else(|| first_skip(&dir.join(RUN_DIR)));
         if matches!(case.truth, Truth::Damaging { .. }) && run.exit != Some(Exit::Holds) {
             run.job = Some(Job::of(installation, &command, &dir));
@@ -133,6 +135,7 @@ impl Run {
             harm: None,
             is_complete: Recorded::read(dir).is_ok_and(|recorded| is_complete(&recorded)),
             blamed: blamed_members(dir),
+            story_flaw: None,
             job: None,
         }
     }

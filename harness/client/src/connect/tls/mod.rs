@@ -20,8 +20,10 @@ mod x509;
 
 use std::fs::File;
 use std::io::Read as _;
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use anyhow::{Context as _, ensure};
 use rustls::crypto::ring;
@@ -64,6 +66,13 @@ pub(super) fn client_config(
     };
     let identity = SingleCertAndKey::from(read_identity(certificate, key)?);
     Ok(builder.with_client_cert_resolver(Arc::new(identity)))
+}
+
+/// When the certificate of `--cert` is valid. `None` if there is none, or its dates cannot be read.
+pub(super) fn client_validity(options: &ConnectOptions) -> Option<RangeInclusive<SystemTime>> {
+    let (path, _) = options.identity.as_ref()?;
+    let chain = read_certificates("--cert", path).ok()?;
+    Certificate::parse(&chain[0])?.validity()
 }
 
 /// Trusts a run's CA, and presents root's certificate if its members require one.

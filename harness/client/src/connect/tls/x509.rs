@@ -1,8 +1,10 @@
 //! Reads the few fields of a certificate that rustls does not expose, for every X.509 version (RFC 5280, 4.1).
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
+use std::time::SystemTime;
 
 use der::asn1::{AnyRef, BitStringRef, ObjectIdentifier, UintRef};
+use der::asn1::{GeneralizedTime, UtcTime};
 use der::{Decode as _, Reader as _, SliceReader};
 use rustls::pki_types::alg_id;
 
@@ -19,6 +21,7 @@ pub(super) struct Certificate<'a> {
     encoded: &'a [u8],
     /// The part that the issuer signed.
     signed: &'a [u8],
+    validity: &'a [u8],
     extensions: Option<&'a [u8]>,
     /// The encoded SubjectPublicKeyInfo, which holds the next two fields.
     pub(super) key_info: &'a [u8],
@@ -39,6 +42,7 @@ impl<'a> Certificate<'a> {
         Some(Self {
             encoded,
             signed,
+            validity: parts.get(usize::from(has_version) + 3)?,
             extensions: parts
                 .into_iter()
                 .find(|part| part.starts_with(&[EXTENSIONS_TAG])),
@@ -46,6 +50,21 @@ impl<'a> Certificate<'a> {
             key_algorithm: content(algorithm)?,
             key: BitStringRef::from_der(key).ok()?.as_bytes()?,
         })
+    }
+
+    /// The first and the last time at which the certificate is valid.
+    pub(super) fn validity(&self) -> Option<RangeInclusive<SystemTime>> {
+        let time = |encoded: &[u8]| {
+            let since_epoch = match UtcTime::from_der(encoded) {
+                Ok(time) => time.to_unix_duration(),
+                Err(_) => GeneralizedTime::from_der(encoded).ok()?.to_unix_duration(),
+            };
+            SystemTime::UNIX_EPOCH.checked_add(since_epoch)
+        };
+        let [from, until] = fields(self.validity)?[..] else {
+            return None;
+        };
+        Some(time(from)?..=time(until)?)
     }
 
     pub(super) fn has_extensions(&self) -> bool {

@@ -7,7 +7,7 @@ use scenarios::bugs::Bug;
 use semver::Version;
 
 use super::steps::step;
-use crate::known::bugs_with;
+use crate::known::{self, bugs_with};
 use crate::member::InspectedMember;
 use crate::release::Target;
 
@@ -47,13 +47,15 @@ fn triggered_symptoms(
     let adds_member = has(AdviceKind::ReplaceMember);
     let restores = has(AdviceKind::Salvage) || has(AdviceKind::RestoreBackup);
     let has_auth = members.iter().any(|member| member.meta.auth);
+    // A cluster that has diverged with auth on will have it on again.
+    let has_users = has_auth || known::has_requests_of_users(members);
     let stores = members.iter().flat_map(|member| &member.store);
     let mut leases = stores.flat_map(|store| store.leases().unwrap_or_default());
     // Without a release, the bugs that need no particular data would be listed in nearly every repair.
     let is_named = matches!(target, Target::Release(_));
     [
         (DiskSymptom::AuthEnabled, has_auth),
-        (DiskSymptom::JoinsWithAuth, adds_member && has_auth),
+        (DiskSymptom::JoinsWithAuth, adds_member && has_users),
         (DiskSymptom::NegativeLease, leases.any(|id| id < 0)),
         (DiskSymptom::Joins, adds_member && is_named),
         (DiskSymptom::Restored, restores && is_named),

@@ -93,6 +93,8 @@ pub(crate) struct Delivery {
     pub(crate) encoded: Option<(Call, Vec<u8>)>,
     /// Records the request in the history under this client ID, instead of as an observation.
     pub(crate) client: Option<u32>,
+    /// Part of an error that is the result, even if it is about the token. Any other such error leads to a new login and a retry.
+    pub(crate) expected_error: Option<String>,
     /// The response to `encoded`.
     pub(crate) responses: Vec<Vec<u8>>,
     /// Whether the outcome is that of a failed login, and not of the request.
@@ -295,6 +297,10 @@ impl Admin {
             match &outcome {
                 Outcome::Error { code, message, .. }
                     if !renewed
+                        && delivery
+                            .expected_error
+                            .as_ref()
+                            .is_none_or(|text| !message.contains(text))
                         && (api::errors::is_invalid_auth_token(*code, message)
                             || api::errors::is_auth_old_revision(*code, message)) => {}
                 _ => return Ok(outcome),

@@ -1,0 +1,162 @@
+//! Says how the cluster reacted to the faults of a run that passed.
+//!
+//! A pass shows only that nothing was violated. Its reader also needs to know whether the situation that the scenario
+//! aims at ever arose: an election, a snapshot, a lost lease.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use checker::history::words::{and, count, verb};
+use checker::history::{EffectKind, Phase, ProcessEventKind, Request, Response};
+use checker::run::Op;
+
+use super::Story;
+use crate::clock::moment;
+use crate::recorded::Recorded;
+
+const SECOND: u64 = 1_000_000_000;
+
+/// Sentences without a full stop. A run without faults has only those about something that happened.
+pub(super) fn of(recorded: &Recorded<'_>) -> Vec<String> {
+    let mut sentences = Vec::new();
+    sentences.extend(elections(recorded));
+    sentences.extend(catching_up(recorded));
+    sentences.extend(lost_leases(recorded));
+    sentences
+}
+
+/// Counts the terms in which Status showed a new leader. `None` for a store without terms, and for a single member.
+fn elections(recorded: &Recorded<'_>) -> Option<String> {
+    let mut terms = BTreeSet::new();
+    for asked in recorded.run.asked() {
+        if let Some(Response::Status(status)) = asked.outcome.response()
+            && status.leader != 0
+            && status.header.raft_term > 0
+        {
+            terms.insert(status.header.raft_term);
+        }
+    }
+    let has_faults = recorded
+        .faults
+        .iter()
+        .any(|span| span.was_done() && span.is_fault());
+    match terms.len().checked_sub(1)? {
+        _ if recorded.members.len() < 2 => None,
+        0 if !has_faults => None,
+        0 => Some("No election".into()),
+        number => Some(count(number, "election")),
+    }
+}
+
+/// Says which members installed a snapshot, and which of those that started during the run needed none.
+fn catching_up(recorded: &Recorded<'_>) -> Vec<String> {
+    let with_effect = |kind: EffectKind| {
+        recorded
+            .effects
+            .iter()
+            .filter(move |effect| effect.effect == kind)
+    };
+    let mut snapshots: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
+    for saved in with_effect(EffectKind::SavedReceivedSnapshot) {
+        snapshots.entry(&saved.member).or_default().push(saved.at);
+    }
+    let mut sentences: Vec<_> = snapshots
+        .iter()
+        .map(|(member, times)| match times[..] {
+            [only] => format!("{member} caught up from a snapshot at {}", moment(only)),
+            _ => format!("{member} caught up from {}", count(times.len(), "snapshot")),
+        })
+        .collect();
+
+    let traffic = recorded
+        .run
+        .phase_at(Phase::Traffic)
+        .unwrap_or(recorded.start);
+    let has_served_since = |member: &str, at: u64| {
+        recorded
+            .run
+            .ops
+            .iter()
+            .any(|op| op.member == member && op.call > at && op.revision().is_some())
+    };
+    let from_log: BTreeSet<_> = recorded
+        .run
+        .processes()
+        .filter(|event| event.event == ProcessEventKind::Started && event.at > traffic)
+        .filter(|start| {
+            !snapshots.contains_key(start.member.as_str())
+                && has_served_since(&start.member, start.at)
+        })
+        // Only a log that would have shown a snapshot rules one out.
+        .filter(|start| {
+            with_effect(EffectKind::LogsSnapshots).any(|effect| effect.member == start.member)
+        })
+        .map(|start| &start.member)
+        .collect();
+    if !from_log.is_empty() && recorded.members.len() > 1 {
+        sentences.push(format!("{} caught up without a snapshot", and(from_log)));
+    }
+    sentences
+}
+
+/// Counts the leases that were gone at a renewal, although no request had revoked them and an earlier renewal had been sent in time.
+fn lost_leases(recorded: &Recorded<'_>) -> Option<String> {
+    let mut by_lease: BTreeMap<i64, Vec<&Op<'_>>> = BTreeMap::new();
+    for op in recorded.run.traffic() {
+        if let (_, Some(Response::LeaseGrant { id, .. }))
+        | (Request::LeaseKeepAlive { id } | Request::LeaseRevoke { id }, _) =
+            (op.request, op.response())
+        {
+            by_lease.entry(*id).or_default().push(op);
+        }
+    }
+    let lost = by_lease
+        .values()
+        .filter(|ops| has_expired_while_renewed(ops))
+        .count();
+    (lost > 0).then(|| {
+        let owners = verb(
+            lost,
+            "its owner was renewing it",
+            "their owners were renewing them",
+        );
+        format!("{} expired while {owners}", count(lost, "lease"))
+    })
+}
+
+/// `ops` are the grants, renewals and revocations of one lease, in the order in which they were sent.
+fn has_expired_while_renewed(ops: &[&Op<'_>]) -> bool {
+    let mut deadline = 0;
+    let mut was_in_time = false;
+    for op in ops {
+        match (op.request, op.response()) {
+            (Request::LeaseRevoke { .. }, _) => return false,
+            (
+                _,
+                Some(
+                    Response::LeaseGrant { ttl: ttl @ 1.., .. }
+                    | Response::LeaseKeepAlive { ttl: ttl @ 1.., .. },
+                ),
+            ) => {
+                deadline = op
+                    .call
+                    .saturating_add(ttl.unsigned_abs().saturating_mul(SECOND));
+                was_in_time = false;
+            }
+            (_, Some(_)) => return was_in_time || op.call < deadline,
+            (_, None) => was_in_time |= op.call < deadline,
+        }
+    }
+    false
+}
+
+impl Story {
+    /// Says how the cluster reacted in a run that passed.
+    pub(crate) fn observed_line(&self) -> Option<String> {
+        let line = self.guarantees.observed.join("; ");
+        match self.segments {
+            _ if line.is_empty() => None,
+            Some(number @ 2..) => Some(format!("{line} (in segment {number})")),
+            _ => Some(line),
+        }
+    }
+}
