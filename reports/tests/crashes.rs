@@ -225,18 +225,27 @@ fn an_addition_lasts_from_its_request_until_the_new_member_serves() {
 }
 
 #[test]
-fn crashes_that_landed_alike_share_a_sentence() {
-    let mut script = Script::new("stage = 'before-rename'");
-    for (member, at) in [("m2", 1000), ("m1", 2000), ("m2", 3000)] {
-        script.ask(member, DEFRAGMENT, at - 10..at + 1, RESET);
-        script.kill(member, at, "crash");
+fn a_few_crashes_have_their_times_and_many_share_a_sentence() {
+    for (count, expected) in [
+        (
+            3,
+            "m1 was killed during defragmentation, before the rename (at 1.01 s)",
+        ),
+        (
+            7,
+            "m1 and m2 were killed during defragmentation, before the rename (7 times)",
+        ),
+    ] {
+        let mut script = Script::new("stage = 'before-rename'");
+        let members = ["m2", "m1"].into_iter().cycle().take(count);
+        for (member, at) in members.zip((500..).step_by(500)) {
+            script.ask(member, DEFRAGMENT, at - 10..at + 1, RESET);
+            script.kill(member, at, "crash");
+        }
+        script.kill("m3", 4000, "the end of the run");
+        let story = assert_says(&script.made, expected);
+        assert_eq!(story.guarantees.crashes.len(), count);
     }
-    script.kill("m3", 4000, "the end of the run");
-    let story = assert_says(
-        &script.made,
-        "m1 and m2 were killed during defragmentation, before the rename (3 times)",
-    );
-    assert_eq!(story.guarantees.crashes.len(), 3);
 }
 
 #[test]

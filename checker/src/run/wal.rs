@@ -115,12 +115,14 @@ impl Run<'_> {
         })
     }
 
-    /// Whether an entry revokes a lease that no request of the run tried to revoke.
+    /// Whether an entry revokes a lease that no request had tried to revoke by then.
     #[doc(hidden)]
     pub fn is_unrequested_revocation(&self, entry: &WalEntry) -> bool {
+        let applied = self.applied_at(entry).unwrap_or(u64::MAX);
         entry.revoked_lease.is_some_and(|lease| {
             !self
                 .all_ops()
+                .filter(|op| op.call <= applied)
                 .any(|op| matches!(op.request, Request::LeaseRevoke { id } if *id == lease))
         })
     }

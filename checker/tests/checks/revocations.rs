@@ -17,11 +17,11 @@ fn with_lost_lease(proposer: &str) -> (Sim, WalEntry) {
         "m2",
         None,
         Request::LeaseGrant { id: LEASE, ttl: 60 },
-        &ALL,
+        ALL,
         End::Ok,
     );
-    sim.client("m2", None, put_lease("k", "v", LEASE), &ALL, End::Ok);
-    sim.apply(&Request::LeaseRevoke { id: LEASE }, &ALL);
+    sim.client("m2", None, put_lease("k", "v", LEASE), ALL, End::Ok);
+    sim.apply(&Request::LeaseRevoke { id: LEASE }, ALL);
     let mut entry = WalEntry::default();
     entry.index = sim.index;
     entry.term = sim.header("m1").raft_term;
@@ -99,7 +99,7 @@ fn without_a_deposed_leader_the_loss_is_new() {
         (Exit::Violated, 0)
     );
     assert!(
-        explanation(&judgement).contains("No request explains revision"),
+        explanation(&judgement).contains("No acknowledged write made revision 3"),
         "{judgement:#?}"
     );
 }

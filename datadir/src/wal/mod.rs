@@ -229,12 +229,6 @@ impl Wal {
             .any(|change| change.forced_removal().is_some())
     }
 
-    /// The terms of the WAL's entries, also of those before a gap. A term can occur several times.
-    #[doc(hidden)]
-    pub fn terms(&self) -> impl Iterator<Item = u64> {
-        self.runs.iter().map(|run| run.term)
-    }
-
     /// Streams the entries that the WAL has in a range, without those that a later term overwrote.
     pub fn entries(
         &self,

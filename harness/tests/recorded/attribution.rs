@@ -69,9 +69,10 @@ fn a_rejected_read_only_transaction_does_not_make_a_hash_defect_known() {
     let (code, printed) = gauntlet(&run, "check .");
     assert_eq!(code, Some(1), "{printed}");
     assert!(
-        printed.contains("Treated as new: it resembles"),
+        printed.contains("Matches no known bug's signature."),
         "{printed}"
     );
+    assert!(!printed.contains("No fault had been injected"), "{printed}");
 }
 
 #[test]

@@ -32,7 +32,11 @@ fn runs_keep_their_known_bugs_their_fields_and_the_stages_of_their_crashes() {
 
         let story = read_json(&dir.path().join("story.json"));
         let crashes = &story["guarantees"]["crashes"];
-        assert_eq!(crashes, &old_story["guarantees"]["crashes"]);
+        let mut without_roles = crashes.clone();
+        for crash in without_roles.as_array_mut().unwrap() {
+            crash.as_object_mut().unwrap().remove("role");
+        }
+        assert_eq!(without_roles, old_story["guarantees"]["crashes"]);
         assert!(crashes[0]["landing"]["stage"].is_string(), "{crashes}");
         assert!(story["guarantees"]["reached"].is_array(), "{story}");
     }

@@ -42,7 +42,7 @@ pub(super) fn explain(
         if violation.check.guarantee != Guarantee::Live && has_corrupt_alarm(recorded) {
             sentences.push("etcd raised the CORRUPT alarm, so members reject requests.".into());
         }
-        sentences.extend(locate(recorded, violation, &story.sentence));
+        sentences.extend(locate(recorded, violation, story));
         sentences.extend(details(recorded, violation));
         sentences.extend(alterations(recorded));
     }
@@ -61,7 +61,8 @@ pub(super) fn explain(
 }
 
 /// Names the member if the headline does not, and says if no fault preceded the violation.
-fn locate(recorded: &Recorded<'_>, violation: &Violation<'_>, headline: &str) -> Option<String> {
+fn locate(recorded: &Recorded<'_>, violation: &Violation<'_>, story: &Story) -> Option<String> {
+    let headline = &story.sentence;
     if let Some(leader) = violation.leader {
         return Some(format!(
             "{leader} was the leader, and only the leader expires leases."
@@ -84,7 +85,8 @@ fn locate(recorded: &Recorded<'_>, violation: &Violation<'_>, headline: &str) ->
         .filter_map(|request| request.until)
         .chain(violation.since)
         .max()?;
-    let is_undisturbed = recorded.run.carryover().is_none()
+    let is_undisturbed = story.guarantees.trigger.is_none()
+        && recorded.run.carryover().is_none()
         && !recorded
             .faults
             .iter()

@@ -23,7 +23,8 @@ pub(super) struct Counterexample<'a> {
 
 impl<'a> Counterexample<'a> {
     pub(super) fn of(recorded: &Recorded<'a>, headline: &Violation<'a>) -> Option<Self> {
-        if headline.check.guarantee == Guarantee::Linearizable {
+        // A revocation is itself what fits no order.
+        if headline.check.guarantee == Guarantee::Linearizable || headline.revocation.is_some() {
             return None;
         }
         let judgement = recorded.report.judgement;

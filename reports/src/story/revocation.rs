@@ -61,9 +61,14 @@ impl<'a> Revocation<'a> {
             entry.describe_leader(),
             entry.index
         );
+        // It must not seem to follow a request whose response it caused.
+        let affected = requests
+            .iter()
+            .filter(|request| request.until >= Some(self.at));
+        let from = affected.map(|request| request.from).fold(self.at, u64::min);
         requests.push(Request {
             member: self.proposer.to_owned(),
-            from: self.at,
+            from,
             until: Some(self.at),
             text,
             odd: true,

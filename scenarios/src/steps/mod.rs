@@ -231,7 +231,7 @@ actions! { f;
     /// Verify that a simple token stays valid while it is in use, and expires when it is idle.
     TokenLifetime "token_lifetime" [one = true, needs = &[Feature::Auth], quiet = true] { target: Target = f.target() }
     /// Make members' disks fail in some operations.
-    DiskFault "disk_fault" [effect = "had a failing disk"] (DiskFault)
+    DiskFault "disk_fault" [effect = "had a disk fault"] (DiskFault)
     /// Remove every disk fault.
     DiskHeal "disk_heal" { target: Target = f.target() }
     /// Undo every fault, restart stopped members, resume clients, and wait until all members serve and have caught up.

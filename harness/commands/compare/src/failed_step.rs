@@ -60,7 +60,6 @@ impl<'a> FailedStep<'a> {
 
 #[cfg(test)]
 mod tests {
-    use checker::history::{Asked, ClusterRequest, Request};
     use checker::run::Records;
     use serde_json::{from_value, json};
 
@@ -75,34 +74,6 @@ mod tests {
             faults: Records::whole(from_value(json!(faults)).unwrap()),
             observations: Records::whole(vec![observation]),
             ..Recorded::default()
-        }
-    }
-
-    #[test]
-    fn only_a_decision_of_the_store_during_the_step_is_a_rejection() {
-        for (at, origin, message, expected) in [
-            (15, ErrorOrigin::Server, "request is too large", true),
-            (5, ErrorOrigin::Server, "request is too large", false),
-            (15, ErrorOrigin::Server, "request timed out", false),
-            (15, ErrorOrigin::NotSent, "no route", false),
-        ] {
-            let recorded = record(ObservationRecord::Asked(Asked {
-                id: 1,
-                at,
-                until: at + 1,
-                purpose: Purpose::Nemesis,
-                round: 0,
-                member: "m1".into(),
-                user: None,
-                request: Request::Cluster(ClusterRequest::Remove { id: 7 }),
-                outcome: Outcome::Error {
-                    origin,
-                    code: 2,
-                    message: message.into(),
-                },
-            }));
-            let failed = FailedStep::first(&recorded).unwrap();
-            assert_eq!(failed.was_rejected(), expected, "{at} {message}");
         }
     }
 

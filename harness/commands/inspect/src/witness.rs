@@ -65,8 +65,8 @@ pub fn witness_entries(
     found.into_values().collect()
 }
 
-/// The leader of each term in which one member got more votes than any other.
-fn leaders(members: &[MemberWal]) -> BTreeMap<u64, &str> {
+/// For each term in which one member got more votes than any other, that member and its votes.
+fn leaders(members: &[MemberWal]) -> BTreeMap<u64, (&str, usize)> {
     let mut votes: BTreeMap<u64, BTreeMap<u64, usize>> = BTreeMap::new();
     for (term, candidate) in members.iter().flat_map(|member| &member.wal.votes) {
         *votes
@@ -75,18 +75,12 @@ fn leaders(members: &[MemberWal]) -> BTreeMap<u64, &str> {
             .entry(*candidate)
             .or_default() += 1;
     }
-    // A term without entries has had no leader.
-    let has_entries: BTreeSet<u64> = members
-        .iter()
-        .flat_map(|member| member.wal.terms())
-        .collect();
+
     let winner = |(term, counts): (u64, BTreeMap<u64, usize>)| {
         let most = counts.values().max()?;
         let id = only(counts.iter().filter(|(_, count)| *count == most))?.0;
         let leader = members.iter().find(|member| member.wal.member_id == *id)?;
-        has_entries
-            .contains(&term)
-            .then_some((term, leader.name.as_str()))
+        Some((term, (leader.name.as_str(), *most)))
     };
     votes.into_iter().filter_map(winner).collect()
 }
@@ -95,7 +89,7 @@ fn leaders(members: &[MemberWal]) -> BTreeMap<u64, &str> {
 fn describe(
     entry: &Entry,
     members: &[MemberWal],
-    leaders: &BTreeMap<u64, &str>,
+    leaders: &BTreeMap<u64, (&str, usize)>,
 ) -> Option<WalEntry> {
     let request = entry.request()?;
     let prefix = request.header?.id >> 48;
@@ -109,11 +103,12 @@ fn describe(
     described.term = entry.term;
     described.revoked_lease = request.lease_revoke.map(|revoke| revoke.id);
     described.proposer = proposer.map(|member| member.name.clone());
-    described.leader = leaders.get(&entry.term).map(ToString::to_string);
+    described.leader = leaders.get(&entry.term).map(|(name, _)| name.to_string());
+    // A candidate that has only its own vote has not led.
     described.has_proposer_led = proposer.is_some_and(|member| {
         leaders
             .range(..entry.term)
-            .any(|(_, leader)| *leader == member.name)
+            .any(|(_, (leader, votes))| *leader == member.name && *votes > 1)
     });
     Some(described)
 }

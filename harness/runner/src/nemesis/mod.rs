@@ -86,11 +86,11 @@ use tokio::sync::{Mutex, watch};
 pub(crate) use self::clients::ClientControl;
 pub use self::clients::{ClientActivity, ClientUsage};
 pub(crate) use self::custom_call::check_calls;
-#[doc(hidden)]
-pub use self::rejections::is_unavailable;
 pub use self::requested::FaultReceipt;
 pub(crate) use self::schedule::Schedule;
 use crate::workload::admin::Admin;
+#[doc(hidden)]
+pub use crate::workload::admin::is_unavailable;
 pub use crate::workload::setup::account;
 use crate::workload::traffic::Gate;
 

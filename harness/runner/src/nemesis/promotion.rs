@@ -13,7 +13,8 @@ use api::errors::{code, is_member_not_learner};
 use checker::history::{ClusterRequest, Purpose, Request};
 
 use super::expectations::{Claim, Observed};
-use super::rejections::{is_auth_decision, is_unavailable};
+use super::is_unavailable;
+use super::rejections::is_auth_decision;
 use super::{Nemesis, STEP_LIMIT};
 use crate::cluster::LogTail;
 

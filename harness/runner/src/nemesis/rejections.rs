@@ -13,32 +13,13 @@ use checker::verdict::constant_words;
 use scenarios::bugs;
 use scenarios::plan::{RequestStep, Target};
 
-use super::{Nemesis, STEP_LIMIT};
+use super::{Nemesis, STEP_LIMIT, is_unavailable};
 
 /// For how long a member must repeat a rejection. etcd rejects some requests until it has been connected for 5 s.
 const STEADY_TIME: Duration = Duration::from_secs(10);
 
 /// A longer pause between two attempts counts only this much, since the machine may have stalled.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-
-/// Parts of the errors of a member that is overloaded, stopping, or unable to reach a leader or a backend.
-const UNAVAILABLE: [&str; 15] = [
-    "timed out",
-    "timeout",
-    "deadline exceeded",
-    "context canceled",
-    "request cancelled",
-    "no leader",
-    "leader changed",
-    "no primary lessor",
-    "not a primary lessor",
-    "proposal dropped",
-    "too many requests",
-    "stopped",
-    "connection",
-    "transport",
-    "EOF",
-];
 
 /// Follows the rejection of a new member during an outage that does not justify it. Signatures match this text.
 const DESPITE_QUORUM: &str =
@@ -98,10 +79,6 @@ pub(super) fn kind_of_error(
 
 pub(super) fn is_auth_decision(code: i32, message: &str) -> bool {
     errors::is_permission_denied(code, message) || errors::is_user_empty(code, message)
-}
-
-pub fn is_unavailable(message: &str) -> bool {
-    UNAVAILABLE.iter().any(|part| message.contains(part))
 }
 
 /// Consecutive attempts that a member rejected in the same way.

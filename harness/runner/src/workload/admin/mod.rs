@@ -29,6 +29,8 @@ use self::client_auth::ClientAuth;
 use self::leftovers::Leftovers;
 pub(crate) use self::responsiveness::Responsiveness;
 use self::step_requests::RetryTimer;
+#[doc(hidden)]
+pub use self::step_requests::is_unavailable;
 pub(crate) use self::step_requests::{StepRequests, failure_of};
 use crate::cluster::{Cluster, MemberEnded};
 use crate::workload::preload::Preloaded;

@@ -10,7 +10,25 @@ use checker::history::{MaintenanceRequest, Outcome, Purpose, Request};
 use checker::run::is_last_word;
 
 use super::Admin;
-use crate::nemesis::is_unavailable;
+
+/// Parts of the errors of a member that is overloaded, stopping, or unable to reach a leader or a backend.
+const UNAVAILABLE: [&str; 15] = [
+    "timed out",
+    "timeout",
+    "deadline exceeded",
+    "context canceled",
+    "request cancelled",
+    "no leader",
+    "leader changed",
+    "no primary lessor",
+    "not a primary lessor",
+    "proposal dropped",
+    "too many requests",
+    "stopped",
+    "connection",
+    "transport",
+    "EOF",
+];
 
 /// How long a background step waits for later steps to heal the fault that interrupted it.
 const OUTAGE_LIMIT: Duration = Duration::from_secs(300);
@@ -70,6 +88,10 @@ impl StepRequests {
     }
 }
 
+pub fn is_unavailable(message: &str) -> bool {
+    UNAVAILABLE.iter().any(|part| message.contains(part))
+}
+
 /// `None` for a response, and for an error that is neither a rejection nor a timeout.
 pub(crate) fn failure_of(outcome: &Outcome) -> Option<StepOutcome> {
     let Outcome::Error {
@@ -124,6 +146,35 @@ impl RetryTimer {
             limit,
             began: now,
             restarted: now,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_decision_of_the_store_is_a_rejection() {
+        for (origin, message, expected) in [
+            (
+                ErrorOrigin::Server,
+                "etcdserver: request is too large",
+                Some(StepOutcome::Rejected),
+            ),
+            (
+                ErrorOrigin::Server,
+                "etcdserver: request timed out",
+                Some(StepOutcome::TimedOut),
+            ),
+            (ErrorOrigin::NotSent, "no route", None),
+        ] {
+            let outcome = Outcome::Error {
+                origin,
+                code: 2,
+                message: message.into(),
+            };
+            assert_eq!(failure_of(&outcome), expected, "{message}");
         }
     }
 }
