@@ -221,6 +221,24 @@ fn selecting_moves_nothing_and_a_link_restores_the_view() {
 
 #[test]
 #[ignore = "needs Chromium"]
+fn a_click_in_the_timeline_shows_its_details_without_scrolling() {
+    let mut page = Explorer::of_recorded("3.5.1/defrag-crash");
+    page.0.size(1_280, 800);
+    page.click(".proof .message.odd button");
+    page.0.run("scrollTo(0, 0)");
+    let bar = page.centre("#figure .picked");
+    page.press("Escape");
+    let scrolled = page.0.run("scrollY");
+    page.click_at(&bar);
+    assert!(page.text("#details").contains("Response"));
+    let top = page.0.run("document.getElementById('details').getBoundingClientRect().top");
+    assert!((0.0..600.0).contains(&top.as_f64().expect("a number")), "{top}");
+    assert_eq!(page.0.run("scrollY"), scrolled);
+    assert_eq!(page.0.complaints(), [""; 0]);
+}
+
+#[test]
+#[ignore = "needs Chromium"]
 fn wrong_response_is_beside_the_expected_one_and_leads_to_the_history_of_its_key() {
     let mut page = Explorer::of_recorded("3.5.1/defrag-crash");
     page.follow("#show=finding&text=converges+content");

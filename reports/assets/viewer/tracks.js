@@ -53,7 +53,7 @@ export function drawTracks(sheet, paint) {
   });
 }
 
-/** @param {string | undefined} label */
+/** @param {string | null | undefined} label */
 const isCrash = (label) => /^(kill|power) /.test(label ?? "");
 
 /**

@@ -427,7 +427,7 @@ fn watch(check: &CheckReport, finding: &Finding, kind: FindingKind) -> Option<St
         _ => String::new(),
     };
     let did = match kind {
-        FindingKind::Filtered => "got events that were not requested",
+        FindingKind::Filtered => "got unrequested events",
         FindingKind::Ordered => "got events out of order",
         FindingKind::Unique => "got events twice",
         FindingKind::Atomic => "got the events of one revision in pieces",
