@@ -102,6 +102,8 @@ pub enum EffectKind {
     StoppedSendingSnapshot,
     /// The member has all of the snapshot that it began to receive at [`Self::ReceivedSnapshot`].
     SavedReceivedSnapshot,
+    /// The member finished installing a snapshot, or panicked while it did so.
+    AppliedSnapshot,
 
     /// An effect of a newer format.
     #[serde(other)]

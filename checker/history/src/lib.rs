@@ -129,9 +129,9 @@ pub const SCHEMA_MAJOR: u32 = 1;
 /// * 1.14: `crashes`, `failed_steps`, `cause`, `before_cause`, `differ_from_replay` and `is_counterexample_unrelated` in
 ///   the story's `guarantees`, `first_defect` and `defect.MEMBER.TIME` in the verdict's `options`, hashes at each final
 ///   revision, and the members' final leases.
-/// * 1.15: the effects `ended_step`, `not_served_on_altered_files`, `sending_snapshot`, `stopped_sending_snapshot` and
-///   `saved_received_snapshot`, `wal.json`, and `trigger`, `observed` and a crash's `role` and `transfer` in the story's
-///   `guarantees`.
+/// * 1.15: the effects `ended_step`, `not_served_on_altered_files`, `sending_snapshot`, `stopped_sending_snapshot`,
+///   `saved_received_snapshot` and `applied_snapshot`, `wal.json`, and `trigger`, `observed` and a crash's `role` and
+///   `transfer` in the story's `guarantees`.
 ///
 /// `plan.toml` has its own version. It has rounds from 1.5, `under_test` and `limits` from 1.7, `more_rounds` from 1.8,
 /// and crash states from 1.9. From 1.10 it has the event `writes`, `delay_threads`, `restore_options`,

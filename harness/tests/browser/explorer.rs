@@ -231,8 +231,13 @@ fn a_click_in_the_timeline_shows_its_details_without_scrolling() {
     let scrolled = page.0.run("scrollY");
     page.click_at(&bar);
     assert!(page.text("#details").contains("Response"));
-    let top = page.0.run("document.getElementById('details').getBoundingClientRect().top");
-    assert!((0.0..600.0).contains(&top.as_f64().expect("a number")), "{top}");
+    let top = page
+        .0
+        .run("document.getElementById('details').getBoundingClientRect().top");
+    assert!(
+        (0.0..600.0).contains(&top.as_f64().expect("a number")),
+        "{top}"
+    );
     assert_eq!(page.0.run("scrollY"), scrolled);
     assert_eq!(page.0.complaints(), [""; 0]);
 }

@@ -10,6 +10,7 @@ use checker::run::released;
 use checker::verdict::{CheckReport, Exit, Finding, FindingKind, Guarantee, Judgement, Verdict};
 use scenarios::bugs;
 
+use super::guarantees::violations;
 use super::proof::user_of;
 use super::requests::SHORT;
 use super::sentence::{changed, has_corrupt_alarm, leading};
@@ -42,6 +43,7 @@ pub(super) fn explain(
         if violation.check.guarantee != Guarantee::Live && has_corrupt_alarm(recorded) {
             sentences.push("etcd raised the CORRUPT alarm, so members reject requests.".into());
         }
+        sentences.extend(refused_start(recorded, violation));
         sentences.extend(locate(recorded, violation, story));
         sentences.extend(details(recorded, violation));
         sentences.extend(alterations(recorded));
@@ -58,6 +60,17 @@ pub(super) fn explain(
     }
     sentences.truncate(SENTENCES_MAX);
     story.about = sentences.join(" ");
+}
+
+/// Names a member that exited because its initial check detected the divergence. It may be a sound one.
+fn refused_start(recorded: &Recorded<'_>, violation: &Violation<'_>) -> Option<String> {
+    let exit = violations(recorded.report.judgement, Guarantee::ProcessStaysUp)
+        .find(|exit| exit.facts.follows_violation)
+        .filter(|_| violation.check.guarantee != Guarantee::ProcessStaysUp)?;
+    let member = exit.members.first()?;
+    Some(format!(
+        "{member} then refused to start, since etcd's initial corruption check found the difference."
+    ))
 }
 
 /// Names the member if the headline does not, and says if no fault preceded the violation.
@@ -241,7 +254,11 @@ fn describe_permission_change(recorded: &Recorded<'_>, finding: &Finding) -> Opt
 /// Quotes the message of a crash, which other log lines can follow.
 fn fatal_message(finding: &Finding) -> Option<String> {
     let message = clip(&super::context::shorten_paths(&finding.says));
-    (!message.is_empty()).then(|| format!("It logged: \"{message}\"."))
+    let at = finding
+        .at
+        .map(|at| format!(" at {}", clock::moment(at)))
+        .unwrap_or_default();
+    (!message.is_empty()).then(|| format!("It logged{at}: \"{message}\"."))
 }
 
 /// Names the first unplanned exit of each member that the headline is not about.

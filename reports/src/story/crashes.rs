@@ -54,6 +54,8 @@ pub enum Role {
     Leader,
     Follower,
     Learner,
+    /// It last reported that it led, but the others had elected a successor.
+    DeposedLeader,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -281,7 +283,7 @@ impl<'r, 'a> Locator<'r, 'a> {
             .any(|(_, other)| other.leader != 0 && other.header.raft_term > own.header.raft_term);
         match (own.learner, own.leader == own.header.member_id) {
             (true, _) => Some(Role::Learner),
-            (false, true) if is_replaced => None,
+            (false, true) if is_replaced => Some(Role::DeposedLeader),
             (false, true) => Some(Role::Leader),
             (false, false) => Some(Role::Follower),
         }
@@ -401,6 +403,7 @@ impl Crash {
             Role::Leader => "leader",
             Role::Follower => "follower",
             Role::Learner => "learner",
+            Role::DeposedLeader => "deposed leader",
         });
         let transfer = self.transfer.map(|transfer| match transfer {
             Transfer::Sending => "sending a snapshot",

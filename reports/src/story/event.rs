@@ -163,11 +163,13 @@ fn last_event(
             (span.from, span.until, text)
         }
     };
-    let has_snapshot = logs.iter().any(|entry| {
-        entry.member == member
-            && entry.event == Some(LogEvent::SnapshotInstalled)
-            && (from..=since).contains(&entry.at)
-    });
+    // A revocation is decided before its proposer catches up.
+    let has_snapshot = violation.revocation.is_none()
+        && logs.iter().any(|entry| {
+            entry.member == member
+                && entry.event == Some(LogEvent::SnapshotInstalled)
+                && (from..=since).contains(&entry.at)
+        });
     let snapshot = if has_snapshot {
         ", then caught up from a snapshot"
     } else {

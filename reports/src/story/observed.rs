@@ -56,8 +56,13 @@ fn catching_up(recorded: &Recorded<'_>) -> Vec<String> {
             .filter(move |effect| effect.effect == kind)
     };
     let mut snapshots: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
-    for saved in with_effect(EffectKind::SavedReceivedSnapshot) {
-        snapshots.entry(&saved.member).or_default().push(saved.at);
+    for applied in with_effect(EffectKind::AppliedSnapshot) {
+        if has_served(recorded, &applied.member, applied.at) {
+            snapshots
+                .entry(&applied.member)
+                .or_default()
+                .push(applied.at);
+        }
     }
     let mut sentences: Vec<_> = snapshots
         .iter()
@@ -71,20 +76,14 @@ fn catching_up(recorded: &Recorded<'_>) -> Vec<String> {
         .run
         .phase_at(Phase::Traffic)
         .unwrap_or(recorded.start);
-    let has_served_since = |member: &str, at: u64| {
-        recorded
-            .run
-            .ops
-            .iter()
-            .any(|op| op.member == member && op.call > at && op.revision().is_some())
-    };
+
     let from_log: BTreeSet<_> = recorded
         .run
         .processes()
         .filter(|event| event.event == ProcessEventKind::Started && event.at > traffic)
         .filter(|start| {
-            !snapshots.contains_key(start.member.as_str())
-                && has_served_since(&start.member, start.at)
+            with_effect(EffectKind::ReceivedSnapshot).all(|effect| effect.member != start.member)
+                && has_served(recorded, &start.member, start.at)
         })
         // Only a log that would have shown a snapshot rules one out.
         .filter(|start| {
@@ -96,6 +95,15 @@ fn catching_up(recorded: &Recorded<'_>) -> Vec<String> {
         sentences.push(format!("{} caught up without a snapshot", and(from_log)));
     }
     sentences
+}
+
+/// Whether the process that a member had at `at` responded to a later request.
+fn has_served(recorded: &Recorded<'_>, member: &str, at: u64) -> bool {
+    let mut events = recorded.run.processes();
+    let exit = events.find(|event| event.member == member && event.at > at);
+    let life = at..exit.map_or(u64::MAX, |exit| exit.at);
+    let mut ops = recorded.run.ops.iter();
+    ops.any(|op| op.member == member && life.contains(&op.latest()) && op.revision().is_some())
 }
 
 /// Counts the leases that were gone at a renewal, although no request had revoked them and an earlier renewal had been sent in time.

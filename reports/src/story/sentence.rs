@@ -314,8 +314,13 @@ fn differ(recorded: &Recorded<'_>, violation: &Violation<'_>, kind: FindingKind)
     } else if violation.odd == compared {
         and(&finding.members)
     } else {
-        let members = and(involved_members(recorded, finding));
-        return Some(format!("{members} have different data."));
+        let involved = involved_members(recorded, finding);
+        let mut sound = recorded.run.roster().voters;
+        sound.retain(|voter| violation.odd.iter().all(|odd| odd != voter));
+        if involved != violation.odd || sound.is_empty() {
+            return Some(format!("{} have different data.", and(involved)));
+        }
+        and(sound)
     };
     let odd = and(&violation.odd);
     let has = verb(violation.odd.len(), "has", "have");

@@ -73,13 +73,22 @@ pub(crate) fn check(member: &mut InspectedMember) {
         .flat_map(|dir| wal_files(dir).unwrap_or_default());
     // etcd may not need the earlier WAL files.
     let last_wal = wals.last().map(|file| file.path);
-    let files: Vec<(PathBuf, Permissions)> = [member_dir.clone(), member_dir.join("snap")]
+    let mut files: Vec<(PathBuf, Permissions)> = [member_dir.clone(), member_dir.join("snap")]
         .into_iter()
         .chain(member.wal_dir.clone())
         .chain([layout.database.clone()])
         .chain(last_wal)
         .filter_map(|path| Permissions::of(&path).map(|permissions| (path, permissions)))
         .collect();
+    // A copy of `member` is often put into a directory of root, so only one that cannot even be listed counts.
+    files.extend(member_dir.parent().and_then(|path| {
+        let data_dir = Permissions::of(path)?;
+        let writable = Permissions {
+            mode: data_dir.mode | 0o222,
+            ..data_dir
+        };
+        (!writable.admit_owner_of(dir)).then(|| (path.to_owned(), data_dir))
+    }));
     let Some((path, file)) = find_inaccessible(dir, &files) else {
         return;
     };

@@ -163,13 +163,14 @@ pub(super) fn fatal_lines(
 }
 
 /// etcd's log messages, and the effects that they report.
-const EFFECTS: [(&str, EffectKind); 9] = [
+const EFFECTS: [(&str, EffectKind); 10] = [
     ("starting an etcd server", EffectKind::LogsSnapshots),
     ("receiving database snapshot", EffectKind::ReceivedSnapshot),
     (
         "received and saved database snapshot",
         EffectKind::SavedReceivedSnapshot,
     ),
+    ("applied snapshot", EffectKind::AppliedSnapshot),
     ("sending database snapshot", EffectKind::SendingSnapshot),
     ("sent database snapshot", EffectKind::StoppedSendingSnapshot),
     (

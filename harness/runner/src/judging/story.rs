@@ -55,7 +55,14 @@ pub(super) fn read(
     {
         databases = wrong_writes::of_embedded(dir, &story.odd, INSPECTED_BYTES_MAX);
     }
-    if violates(report.judgement, &[Guarantee::Live]) {
+    // If etcd stopped serving because it detected a divergence, its Raft state explains nothing.
+    let checks = report.judgement.checks.iter();
+    let mut outages = checks
+        .filter(|check| check.guarantee == Guarantee::Live)
+        .flat_map(|check| &check.findings);
+    if violates(report.judgement, &[Guarantee::Live])
+        && outages.any(|outage| outage.kind.is_some() && !outage.facts.follows_violation)
+    {
         story.raft = super::raft_states::read(run_of(dir).unwrap_or(dir), report.run);
     }
     if story.verdict == Verdict::Violated {

@@ -97,8 +97,13 @@ impl Nemesis {
                     Some(format!("{member} is not running"))
                 } else if cluster.is_paused(&member).await {
                     Some(format!("{member} is paused"))
-                } else {
+                } else if matches!(event, Event::Log { .. }) {
                     None
+                } else {
+                    let leader = self.admin.leader(STATUS_POLL_INTERVAL).await.ok()?;
+                    Some(format!(
+                        "the step waits for {member}, and {leader} is the leader"
+                    ))
                 }
             }
             _ => None,
