@@ -26,6 +26,7 @@
 //! * [`netns`]: runs members in network namespaces and drops packets between them.
 //! * [`gofail`]: controls the failpoints of binaries that were built with gofail.
 //! * [`disk`]: provides file systems that lose unsynced data, return errors and flip bits.
+//! * [`clock`]: shifts the wall clock of one process.
 //! * [`recording`]: records file operations, from which [`disk::Replay`] derives the states that a crash can leave.
 //!
 //! [`ports`] reserves loopback ports, and [`memory`] returns freed memory to the system after a run.
@@ -46,6 +47,8 @@
 
 #![deny(unsafe_code)]
 
+#[doc(hidden)]
+pub mod clock;
 pub mod decimal;
 pub mod disk;
 #[doc(hidden)]

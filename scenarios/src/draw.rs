@@ -11,6 +11,8 @@ pub(crate) const MS: u64 = 1_000;
 pub(crate) const SECOND: u64 = 1_000 * MS;
 /// One hour in microseconds: the longest time that most fields accept.
 pub(crate) const HOUR: u64 = 3_600 * SECOND;
+/// Fifty years in microseconds. A clock that is set back this far is still after 1970.
+pub(crate) const LONGEST_TIME: u64 = 50 * 8_766 * HOUR;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Dist {
@@ -125,7 +127,7 @@ impl Unit {
                 };
                 let nanos = parse_duration(&format!("{text}{suffix}")).ok()?.as_nanos();
                 let micros = (nanos + 500) / 1_000;
-                (micros < 1_000_000_000_000).then_some(micros as u64)
+                (micros <= LONGEST_TIME.into()).then_some(micros as u64)
             }
         }
     }

@@ -127,6 +127,8 @@ fn files() -> Vec<(&'static str, &'static str)> {
         "rolling-restore",
         "force-removed",
         "remove-leader",
+        "lease-clock",
+        "two-snapshots",
     ];
     files
         .into_iter()

@@ -21,8 +21,8 @@ pub use crate::steps::{
     About, Action, Arm, Binding, Clients, Cut, DiskFault, DropConnections, Event, Network, Place,
     PowerLoss, RecordPart, Shape, SlowLink, Step, StepPhase, Target, When, about,
 };
+pub use crate::steps::{Clock, Damage, DamageFiles, DelayThreads, FileChoice};
 pub use crate::steps::{Condition, ExpectStep, FirstReleases, RequestStep, Rpc};
-pub use crate::steps::{Damage, DamageFiles, DelayThreads, FileChoice};
 pub use crate::steps::{UnhelpfulClients, UnhelpfulKind};
 pub use crate::stores::pin::{StoreKind, StorePin};
 pub use crate::survey::SurveyScope;
@@ -33,7 +33,7 @@ pub use crate::traffic::{
 /// The major version of `plan.toml`. A newer major is rejected.
 pub const PLAN_MAJOR: u32 = 1;
 /// The minor version: grows when fields are added.
-pub const PLAN_MINOR: u32 = 12;
+pub const PLAN_MINOR: u32 = 13;
 /// Identifies the sampling algorithm. It changes whenever sampling does, so that an old seed never silently yields a
 /// different plan.
 pub const SEED_SCHEME: &str = "chacha20-named-streams-1";

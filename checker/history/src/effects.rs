@@ -104,6 +104,12 @@ pub enum EffectKind {
     SavedReceivedSnapshot,
     /// The member finished installing a snapshot, or panicked while it did so.
     AppliedSnapshot,
+    /// The member's wall clock differs from the machine's by this much, from now on.
+    ShiftedClock {
+        offset_ms: i64,
+    },
+    /// The member sent a ReadIndex request again, since it got no response in time.
+    RetriedReadIndex,
 
     /// An effect of a newer format.
     #[serde(other)]

@@ -130,13 +130,14 @@ pub const SCHEMA_MAJOR: u32 = 1;
 ///   the story's `guarantees`, `first_defect` and `defect.MEMBER.TIME` in the verdict's `options`, hashes at each final
 ///   revision, and the members' final leases.
 /// * 1.15: the effects `ended_step`, `not_served_on_altered_files`, `sending_snapshot`, `stopped_sending_snapshot`,
-///   `saved_received_snapshot` and `applied_snapshot`, `wal.json`, and `trigger`, `observed` and a crash's `role` and
-///   `transfer` in the story's `guarantees`.
+///   `saved_received_snapshot`, `applied_snapshot`, `shifted_clock` and `retried_read_index`, `wal.json`, and `trigger`,
+///   `observed` and a crash's `role` and `transfer` in the story's `guarantees`.
 ///
 /// `plan.toml` has its own version. It has rounds from 1.5, `under_test` and `limits` from 1.7, `more_rounds` from 1.8,
 /// and crash states from 1.9. From 1.10 it has the event `writes`, `delay_threads`, `restore_options`,
 /// `cluster.member`, a request's `call` and `no_success_ms`, a client's `only`, a watcher's `user` and `stagger_ms`,
 /// and a store's `is_wrapper`. From 1.11, a `call` has its keys and values as text. From 1.12, `drawn` has `composed`.
+/// From 1.13 it has `clock`.
 ///
 /// `results.json` has its own version too. It has `scope` and `comparison` from 1.1, `lines` and `related` from 1.2,
 /// `not_checked`, `allowance` and `by_design` from 1.3, and `strict_searches` from 1.4. From 1.5, a comparison has

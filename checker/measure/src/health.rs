@@ -21,10 +21,11 @@ pub const HEALTH_PATHS: [(&str, &str); 3] = [
 
 /// The actions that leave a member in a new state. Probes count from the end of such a step. Other steps, such as
 /// `defragment`, have their effect while they run.
-const SWITCHES: [&str; 23] = [
+const SWITCHES: [&str; 24] = [
     "alarm_clear",
     "alarm_raise",
     "arm",
+    "clock",
     "corrupt_value",
     "cut",
     "delay_threads",

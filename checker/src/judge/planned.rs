@@ -37,6 +37,7 @@ struct StepResults {
     failed: BTreeMap<usize, String>,
     first_failure: Circumstances,
     skipped: Vec<Finding>,
+    early_ends: Vec<Finding>,
     /// The step indexes of each round (repetition of the scenario's steps) that started and is over.
     rounds: Vec<Range<usize>>,
     /// The round that goes on in the next segment.
@@ -64,7 +65,16 @@ impl StepResults {
             } = *step;
             let is_skipped = step.outcome == StepOutcome::Skipped;
             if is_skipped && Some(step.position) >= carried {
-                results.skipped.push(Finding::new(detail, vec![]));
+                let is_end = matches!(
+                    step.kind(),
+                    Some(FaultAction::Run | FaultAction::FailedStart)
+                );
+                let findings = if is_end {
+                    &mut results.early_ends
+                } else {
+                    &mut results.skipped
+                };
+                findings.push(Finding::new(detail, vec![]));
             }
             if step.outcome.is_failure() {
                 if results.failed.is_empty() {
@@ -195,8 +205,8 @@ pub(super) fn missing(run: &Run<'_>) -> Vec<Finding> {
     progress.failed_steps += unplanned.len();
     progress.failures.extend(unplanned.into_values());
 
-    // A failed step leads, since it may be why a fault was never hit.
-    let mut missing = Vec::new();
+    // An early end names the cause of a failed step, which in turn may be why a fault was never hit.
+    let mut missing = results.early_ends;
     if let Some(mut finding) = progress.failure_finding() {
         finding.facts.circumstances = results.first_failure;
         missing.push(finding);

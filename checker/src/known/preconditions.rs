@@ -217,6 +217,10 @@ preconditions! {
         = responses::many_watches;
     LargeResponses "large-responses" "a faulty member sent large responses to ranges within ten seconds before the finding"
         = responses::large_responses;
+    ShiftedLeaderClock "shifted-leader-clock" "the wall clock of a member that has led was shifted"
+        = responses::shifted_leader_clock;
+    RepeatedReadIndex "repeated-read-index" "the finding's read was served in a term that had ended, within ten seconds after a ReadIndex request was retried"
+        = responses::repeated_read_index;
     UnknownCause "unknown-cause" "never met: findings only resemble the bug"
         = unknown_cause;
 }
@@ -243,6 +247,8 @@ impl Precondition {
                 | Self::RequestedProgress
                 | Self::ManyWatches
                 | Self::RejectedUpdate
+                | Self::ShiftedLeaderClock
+                | Self::RepeatedReadIndex
         )
     }
 

@@ -223,6 +223,20 @@ impl<'a> Run<'a> {
         })
     }
 
+    /// The changes of members' wall clocks, each with the new offset in milliseconds.
+    pub(crate) fn clock_changes(
+        &self,
+    ) -> impl Iterator<Item = (&'a crate::history::Effect, i64)> + use<'a> {
+        let observations = self.recorded.observations.list.iter();
+        observations.filter_map(|record| match record {
+            ObservationRecord::Effect(change) => match change.effect {
+                crate::history::EffectKind::ShiftedClock { offset_ms } => Some((change, offset_ms)),
+                _ => None,
+            },
+            _ => None,
+        })
+    }
+
     /// The Status calls in which a member reported itself as the leader.
     pub(crate) fn leaders(&self) -> impl Iterator<Item = &Op<'a>> {
         self.all_ops().filter(|op| {

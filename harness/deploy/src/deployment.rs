@@ -72,6 +72,7 @@ pub struct Remote {
     pub(crate) reset: Option<Hook>,
     pub(crate) heal: Option<Hook>,
     pub(crate) probe: Option<Hook>,
+    pub(crate) clock: Option<Hook>,
 }
 
 /// Where a remote member runs.
@@ -205,6 +206,7 @@ impl Remote {
         let of_destination = Vec::from_iter(own.iter().map(|name| format!("to.{name}")));
         own.extend(GLOBAL.map(String::from));
         let of_link = [own.as_slice(), &of_destination].concat();
+        let of_clock = [own.as_slice(), &["offset_ms".to_owned()]].concat();
         let of_slow_link = [of_link.as_slice(), &OF_SLOW_LINK.map(String::from)].concat();
 
         let requirements = [
@@ -235,6 +237,7 @@ impl Remote {
             slow: parse_hook("slow", &table.slow, &of_slow_link, dir)?,
             reset: parse_hook("reset", &table.reset, &of_link, dir)?,
             heal: parse_hook("heal", &table.heal, &own, dir)?,
+            clock: parse_hook("clock", &table.clock, &of_clock, dir)?,
             probe: parse_hook("probe", &table.probe, &of_link, dir)?,
         })
     }

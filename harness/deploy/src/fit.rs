@@ -16,6 +16,7 @@ enum Control {
     Partition,
     Slow,
     Reset,
+    Clock,
     /// Anything that only a local process offers, such as its disk, its memory or its binary.
     LocalProcess,
 }
@@ -26,6 +27,7 @@ fn control_for(action: &Action) -> Option<Control> {
         Action::Arm(arm) if arm.kill_stage().is_some() => Control::Kill,
         Action::Terminate { .. } | Action::RollingRestart { .. } => Control::Stop,
         Action::Pause { .. } => Control::Pause,
+        Action::Clock(_) => Control::Clock,
         Action::BlackholeMember { .. } => Control::Partition,
         Action::Cut(cut) if cut.clients != Clients::Only => Control::Partition,
         Action::SlowLink(slow) if slow.clients != Clients::Only => Control::Slow,
@@ -103,6 +105,7 @@ impl Remote {
                 Some(Control::Partition) => ("partition", &self.partition),
                 Some(Control::Slow) => ("slow", &self.slow),
                 Some(Control::Reset) => ("reset", &self.reset),
+                Some(Control::Clock) => ("clock", &self.clock),
                 Some(Control::LocalProcess) => {
                     reasons.insert(format!("the step {name} {local}"));
                     continue;

@@ -138,6 +138,13 @@ fn check_machine(args: &Args) -> anyhow::Result<Conclusion> {
     ];
     let capabilities = Capability::ALL.iter();
     checks.extend(capabilities.map(|c| (c.name(), c.probe(&launcher), c.remedy())));
+    checks.push((
+        "clock faults",
+        failpoints::clock::probe()
+            .map(|()| "the vDSO can be changed".into())
+            .map_err(|error| error.to_string()),
+        "x86-64 and writes to /proc/PID/mem are needed: boot without proc_mem.force_override",
+    ));
     let sources = sources()?;
     let works = sources.iter().filter(|(_, tried)| tried.is_ok()).count();
     checks.push((

@@ -65,9 +65,7 @@ fn step_mark(recorded: &Recorded<'_>, fault: &FaultSpan<'_>) -> Option<String> {
     if !fault.was_done() || fault.action == "arm" || fault.hit == Some(HitKind::Release) {
         return None;
     }
-    if fault.trigger.is_none() {
-        return Some(clip(&fault.words()));
-    }
+
     let planned = recorded
         .report
         .plan
@@ -75,6 +73,10 @@ fn step_mark(recorded: &Recorded<'_>, fault: &FaultSpan<'_>) -> Option<String> {
         .get(fault.step)
         .map(|step| &step.action);
     let action = match planned {
+        Some(Action::Clock(clock)) => {
+            return Some(clip(&format!("{} {}", fault.words(), clock.describe())));
+        }
+        _ if fault.trigger.is_none() => return Some(clip(&fault.words())),
         Some(Action::Arm(arm)) if arm.act.kills() => "kill",
         Some(Action::Arm(arm)) if matches!(arm.act, Act::Hold { .. }) => "hold",
         _ => "hit",

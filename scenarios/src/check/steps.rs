@@ -203,7 +203,7 @@ impl<'p> StepValidator<'p> {
         if step.phase == StepPhase::Start
             && !(step.action.can_precede_start() && is_named && step.when.is_none())
         {
-            return Err("no member runs in the phase \"start\"; allowed: arm, disk_fault, cut and slow_link, with a target such as \"m1\" and without when".into());
+            return Err("no member runs in the phase \"start\"; allowed: arm, disk_fault, clock, cut and slow_link, with a target such as \"m1\" and without when".into());
         }
         if let Some(via) = &step.via {
             self.reach(via)?;
@@ -421,6 +421,7 @@ impl<'p> StepValidator<'p> {
                         .is_some_and(|stops| stops.affects(&reach));
                 }
             }
+            Action::Clock(clock) => clock.validate()?,
             Action::DelayThreads(delays) => {
                 delays.validate()?;
                 self.armed.insert(&delays.fault);

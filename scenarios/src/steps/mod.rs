@@ -2,6 +2,7 @@
 
 mod armed;
 mod choose;
+mod clock;
 mod damage;
 mod delays;
 mod disk;
@@ -25,6 +26,7 @@ use failpoints::trace::Act;
 use serde::{Deserialize, Serialize};
 
 pub use armed::{Arm, Binding, Place};
+pub use clock::Clock;
 pub use damage::{Damage, DamageFiles, FileChoice};
 pub use delays::DelayThreads;
 pub use disk::{DiskFault, PowerLoss, RecordPart};
@@ -267,6 +269,8 @@ actions! { f;
         keep_ids: bool = f.boolean("keep_ids", false),
         tool: Option<String> = f.optional("tool")
     }
+    /// Shift the members' wall clocks until `heal`, or make them strobe.
+    Clock "clock" [effect = "had its clock shifted"] (Clock)
 }
 
 impl Action {
@@ -288,7 +292,7 @@ impl Action {
     pub fn can_precede_start(&self) -> bool {
         matches!(
             self,
-            Self::Arm(_) | Self::DiskFault(_) | Self::Cut(_) | Self::SlowLink(_)
+            Self::Arm(_) | Self::DiskFault(_) | Self::Cut(_) | Self::SlowLink(_) | Self::Clock(_)
         )
     }
 

@@ -7,7 +7,7 @@ use crate::names::{did_you_mean, nearest};
 pub const GROUPS: [(&str, &str); 11] = [
     (
         "processes",
-        "kill terminate restart pause resume power_cycle rolling_restart",
+        "kill terminate restart pause resume power_cycle rolling_restart clock",
     ),
     ("network", "cut slow_link drop_connections heal_network"),
     (
@@ -46,7 +46,8 @@ pub const GROUPS: [(&str, &str); 11] = [
 ];
 
 /// The words of operators and other tools, and the actions that they mean.
-const USUAL_WORDS: [(&str, &str); 19] = [
+const USUAL_WORDS: [(&str, &str); 20] = [
+    ("skew clock_skew bump_clock strobe_clock time", "clock"),
     (
         "partition isolate blackhole disconnect split network_partition",
         "cut",

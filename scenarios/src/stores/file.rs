@@ -74,6 +74,7 @@ pub struct RemoteTable {
     pub reset: Option<String>,
     pub heal: Option<String>,
     pub probe: Option<String>,
+    pub clock: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]

@@ -169,6 +169,17 @@ pub fn range(key: &Bytes, end: &Bytes, detail: Detail) -> String {
     }
 }
 
+/// A clock's difference from the machine's, such as `-1h 30m`.
+#[doc(hidden)]
+pub fn clock_offset(offset_ms: i64) -> String {
+    let sign = if offset_ms < 0 { '-' } else { '+' };
+    let text =
+        humantime::format_duration(std::time::Duration::from_millis(offset_ms.unsigned_abs()))
+            .to_string();
+    let largest_units: Vec<_> = text.split(' ').take(2).collect();
+    format!("{sign}{}", largest_units.join(" "))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

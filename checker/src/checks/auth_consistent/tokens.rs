@@ -109,6 +109,7 @@ fn find_repeated_rejection<'r>(
             && at.saturating_sub(login.call) < FRESH_NS
             && series.last().is_none_or(|last| last.at <= login.call)
             && !may_be_revoked(run, user, login.call, at)
+            && !has_clock_changed(run, request.member, login.call, at)
         {
             series.push(Rejection { login, request, at });
             if series.len() == REJECTIONS_MIN {
@@ -117,6 +118,13 @@ fn find_repeated_rejection<'r>(
         }
     }
     None
+}
+
+/// A JWT expires by the wall clock. A change is recorded shortly after it was made.
+fn has_clock_changed(run: &Run<'_>, member: &str, from: u64, until: u64) -> bool {
+    let period = from..=until.saturating_add(FRESH_NS);
+    run.clock_changes()
+        .any(|(change, _)| change.member == member && period.contains(&change.at))
 }
 
 /// Whether a change that invalidates a user's tokens can have taken effect in this period.

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use super::effects::of_kind;
 use super::{SECOND_NS, Trigger, cited, is_concerned};
-use crate::history::words::moment;
+use crate::history::words::{clock_offset, moment};
 use crate::history::{EffectKind, Meanwhile, OperationId, Phase, Request, Response};
 use crate::known::members;
 use crate::run::{Op, Run, Watch};
@@ -64,6 +64,51 @@ pub(super) fn leader_changed(run: &Run<'_>, finding: &Finding, since: u64) -> Op
     let at = changes.map(Op::latest).min()?.min(at);
     let text = format!("a change of leader at {}", moment(at));
     Some(Trigger { at, text })
+}
+
+pub(super) fn shifted_leader_clock(
+    run: &Run<'_>,
+    finding: &Finding,
+    since: u64,
+) -> Option<Trigger> {
+    let leaders: members::Names = run
+        .leaders()
+        .map(|status| status.member.to_owned())
+        .collect();
+    let (change, offset_ms) = run.clock_changes().find(|(change, offset_ms)| {
+        *offset_ms != 0
+            && leaders.contains(&change.member)
+            && finding.at.is_none_or(|at| change.at <= at)
+    })?;
+    Some(now(
+        since,
+        format!(
+            "{}'s clock was shifted by {} at {}",
+            change.member,
+            clock_offset(offset_ms),
+            moment(change.at)
+        ),
+    ))
+}
+
+/// Only a deposed leader can release a read in its own term after a response from a later term.
+pub(super) fn repeated_read_index(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    let term = |op: &Op<'_>| Some(op.response()?.header()?.raft_term);
+    let read = cited(run, finding).max_by_key(|op| op.call)?;
+    let old_term = term(read).filter(|_| !read.request.writes())?;
+    cited(run, finding).find(|op| op.latest() <= read.call && term(op) > Some(old_term))?;
+    let mut retries = of_kind(
+        run,
+        EffectKind::RetriedReadIndex,
+        read.call.saturating_sub(RECENT_NS),
+    );
+    let retry = retries.rfind(|retry| retry.at <= read.latest())?;
+    let text = format!(
+        "{} retried a ReadIndex request at {}, and the read was served in term {old_term}, which had ended",
+        retry.member,
+        moment(retry.at)
+    );
+    Some(now(since, text))
 }
 
 fn has_no_leader(op: &Op<'_>) -> bool {

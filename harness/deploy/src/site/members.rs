@@ -33,6 +33,7 @@ const BRIEF_WAIT: Duration = Duration::from_millis(100);
 pub(super) struct MemberState {
     pub(super) may_run: bool,
     may_be_paused: bool,
+    may_have_shifted_clock: bool,
     pub(super) may_have_link_faults: bool,
     /// The length and hash of the `log` command's latest output.
     fetched: (u64, u64),
@@ -203,6 +204,22 @@ impl Site {
         Ok(())
     }
 
+    /// Sets the difference of a member's wall clock from the true time.
+    pub async fn shift_clock(&self, name: &str, offset_ms: i64) -> anyhow::Result<()> {
+        let hook = self.remote()?.clock.as_ref();
+        let hook = hook.context("the `cmd-file:` store file defines no `clock` command")?;
+        self.update(name, |member| member.may_have_shifted_clock = true);
+        let mut variables = self.variables(name);
+        variables.insert("offset_ms".into(), offset_ms.to_string());
+        self.execute(format!("clock {name}"), name, hook.command(&variables))
+            .await?
+            .check()?;
+        self.update(name, |member| {
+            member.may_have_shifted_clock = offset_ms != 0
+        });
+        Ok(())
+    }
+
     pub async fn resume(&self, name: &str) -> anyhow::Result<()> {
         self.run("resume", &self.remote()?.resume, name).await?;
         let responds = |found| found == Reachability::Responds;
@@ -253,6 +270,9 @@ impl Site {
             ("teardown", &remote.teardown, true),
         ];
         let mut failures = Vec::new();
+        if state.may_have_shifted_clock {
+            failures.extend(self.shift_clock(name, 0).await.err());
+        }
         for (key, hook, is_needed) in commands {
             if is_needed && hook.is_some() {
                 failures.extend(self.run(key, hook, name).await.err());

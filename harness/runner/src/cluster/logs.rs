@@ -73,6 +73,8 @@ impl LogTail {
 pub(super) struct LogPosition {
     pub(super) offset: u64,
     pub(super) at: u64,
+    /// The offset that the member's wall clock had there.
+    pub(super) clock_offset_ms: i64,
 }
 
 /// The part of a log that one process wrote.
@@ -92,7 +94,7 @@ pub(super) fn fatal_lines(
     member: &str,
     started_unix_ns: u64,
     segments: &[LogSegment],
-    is_growing: bool,
+    (is_growing, clock_offset_ms): (bool, i64),
     effects: &mut Vec<Effect>,
 ) -> std::io::Result<(Vec<LogLine>, u64)> {
     let mut found: Vec<LogLine> = Vec::new();
@@ -104,6 +106,7 @@ pub(super) fn fatal_lines(
     let (mut before, mut zone) = (segment.started, None);
     // When the process last loaded its state into memory; `None` once a defect of that state is recorded.
     let mut loaded_at = Some(segment.started);
+    let mut clock = log_time::MemberClock::with_offset(clock_offset_ms);
     let mut log = open_log(path, segment.from)?;
     let (mut at, length) = (log.stream_position()?, log.metadata()?.len());
     for line in BufReader::new(log.take(length.saturating_sub(at))).split(b'\n') {
@@ -121,6 +124,7 @@ pub(super) fn fatal_lines(
         at += line.len() as u64 + u64::from(!is_unterminated);
         let line = String::from_utf8_lossy(&line[..line.len().min(LINE_BYTES_MAX)]).into_owned();
         let then = log_time::of(&line).map(|stamp| {
+            let stamp = clock.correct(&line, stamp);
             let start = started_unix_ns + segment.started;
             let zone = if stamp.local {
                 *zone.get_or_insert_with(|| zone_of(stamp.unix_ns, start))
@@ -163,7 +167,7 @@ pub(super) fn fatal_lines(
 }
 
 /// etcd's log messages, and the effects that they report.
-const EFFECTS: [(&str, EffectKind); 10] = [
+const EFFECTS: [(&str, EffectKind); 11] = [
     ("starting an etcd server", EffectKind::LogsSnapshots),
     ("receiving database snapshot", EffectKind::ReceivedSnapshot),
     (
@@ -176,6 +180,10 @@ const EFFECTS: [(&str, EffectKind); 10] = [
     (
         "failed to send database snapshot",
         EffectKind::StoppedSendingSnapshot,
+    ),
+    (
+        "waiting for ReadIndex response took too long, retrying",
+        EffectKind::RetriedReadIndex,
     ),
     ("purged", EffectKind::PurgedWal),
     (
@@ -366,7 +374,7 @@ mod tests {
             ended: u64::MAX,
         };
         let mut effects = Vec::new();
-        fatal_lines(log.path(), "m1", 0, &[segment], false, &mut effects).unwrap();
+        fatal_lines(log.path(), "m1", 0, &[segment], (false, 0), &mut effects).unwrap();
         let defect = EffectKind::Defect {
             symptom: DefectSymptom::MissingPermissions,
             entry: None,
@@ -392,8 +400,15 @@ mod tests {
                 started: 0,
                 ended: 1,
             }];
-            let (found, end) =
-                fatal_lines(log.path(), "m1", 0, &segments, is_growing, &mut Vec::new()).unwrap();
+            let (found, end) = fatal_lines(
+                log.path(),
+                "m1",
+                0,
+                &segments,
+                (is_growing, 0),
+                &mut Vec::new(),
+            )
+            .unwrap();
             from = end;
             Vec::from_iter(found.into_iter().map(|fatal| fatal.line))
         };
@@ -426,7 +441,7 @@ mod tests {
             "m1",
             10_000_000_000,
             &segments,
-            false,
+            (false, 0),
             &mut Vec::new(),
         )
         .unwrap();

@@ -12,6 +12,7 @@ use failpoints::ports::PortLease;
 use failpoints::process::{ExitStatus, Process};
 
 use super::Program;
+use super::clocks::MemberClock;
 use super::defects::LeftFiles;
 use super::ends::{InjectedDiskFault, InjectedFaults};
 use super::files::Alterations;
@@ -102,6 +103,7 @@ pub(super) struct Member {
     pub(super) alterations: Alterations,
     /// The faults to arm before the member's next process runs.
     pub(super) armed_at_start: Vec<PendingArm>,
+    pub(super) clock: MemberClock,
     /// Held while the member's files are made sparse, when no process may write to them.
     pub(super) sparse_lock: Arc<tokio::sync::Mutex<()>>,
     pub(super) running: Option<Running>,

@@ -9,6 +9,7 @@
 mod alone;
 mod binding;
 mod client_links;
+mod clocks;
 mod damage;
 mod data_size;
 mod database;
@@ -152,6 +153,7 @@ struct Inner {
     shrinker: shrink::Shrinker,
     damages: damage::Damages,
     defects: defects::DefectSearch,
+    has_clocks: std::sync::atomic::AtomicBool,
     members: Mutex<BTreeMap<String, Member>>,
     /// Declared after `members`, so that no member is recorded once the files are gone.
     recordings: Option<Recordings>,
@@ -280,6 +282,7 @@ impl Cluster {
                 disruptions: Disruptions::default(),
                 damages: damage::Damages::new(recorder.clone()),
                 defects: defects::DefectSearch::new(&options),
+                has_clocks: false.into(),
                 options,
                 environment,
                 token,
@@ -559,6 +562,7 @@ fn new_member(
         lineage: Lineage::Original,
         alterations: files::Alterations::default(),
         armed_at_start: Vec::new(),
+        clock: clocks::MemberClock::default(),
         sparse_lock: Arc::default(),
         running: None,
     })

@@ -32,7 +32,7 @@ const LISTENER_LIMIT: Duration = Duration::from_secs(5);
 const STARVED_LIMITS_MAX: u32 = 4;
 
 /// How long it may take until the exit of a process is noticed.
-const EXIT_GRACE: Duration = Duration::from_secs(1);
+pub(super) const EXIT_GRACE: Duration = Duration::from_secs(1);
 
 const FORCE_NEW_CLUSTER: &str = "--force-new-cluster";
 
@@ -133,7 +133,8 @@ impl Cluster {
         let is_paused = !pending.is_empty()
             || recording.is_some()
             || inner.tracing.reach.is_some()
-            || inner.options.plan.shrink;
+            || inner.options.plan.shrink
+            || self.has_clocks();
         let process = match recording {
             Some(_) => inner.spawner.spawn_recorded(spec).await,
             None if is_paused => inner.spawner.spawn_paused(spec).await,
@@ -150,6 +151,10 @@ impl Cluster {
         let handle = process.handle();
         if inner.options.plan.shrink {
             inner.shrinker.apply(&member.program.binary, &handle).await;
+        }
+        if self.has_clocks() {
+            let installed = member.install_clock(process.pid());
+            installed.with_context(|| format!("cannot prepare the clock of {name}"))?;
         }
         if let Some(recording) = recording {
             self.record_member(recording, &data_dir, &handle).await?;
@@ -539,7 +544,7 @@ impl Cluster {
             name,
             clock.wall_start(),
             &segments,
-            member.is_running(),
+            (member.is_running(), searched.clock_offset_ms),
             effects,
         );
         let (lines, offset) = match found {
@@ -551,7 +556,11 @@ impl Cluster {
         };
         // The lines of a remote member are fetched long after they were logged.
         let at = if self.is_remote() { 0 } else { now };
-        member.searched = logs::LogPosition { offset, at };
+        member.searched = logs::LogPosition {
+            offset,
+            at,
+            clock_offset_ms: member.clock.offset_ms,
+        };
         member.processes.drain(..segments.len().saturating_sub(1));
         Ok(lines)
     }

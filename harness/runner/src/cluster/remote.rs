@@ -103,7 +103,7 @@ impl Member {
 }
 
 impl Cluster {
-    fn site(&self) -> anyhow::Result<&Site> {
+    pub(super) fn site(&self) -> anyhow::Result<&Site> {
         self.inner
             .environment
             .remote_site()

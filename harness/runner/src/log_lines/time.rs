@@ -1,6 +1,6 @@
 //! Parses the timestamp of a line in a member's log.
 
-use std::time::UNIX_EPOCH;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 /// A log line's timestamp, in nanoseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -8,6 +8,58 @@ pub(crate) struct Stamp {
     pub(crate) unix_ns: u64,
     /// The timestamp has no time zone, so it was parsed as UTC.
     pub(crate) local: bool,
+}
+
+/// The end of the line that gauntlet adds to a member's log when it shifts its clock, up to the offset.
+const OFFSET_MESSAGE: &str = r#""msg":"gauntlet shifted this member's wall clock","offset-ms":"#;
+
+/// For this long after such a line, a member may still write timestamps of its previous offset.
+const CHANGE_NS: u64 = 100_000_000;
+
+/// The line that says which offset a member's clock has from now on. Its own timestamp is the true time.
+pub(crate) fn offset_line(offset_ms: i64) -> String {
+    let now = humantime::format_rfc3339_micros(SystemTime::now());
+    format!("{{\"level\":\"info\",\"ts\":\"{now}\",{OFFSET_MESSAGE}{offset_ms}}}\n")
+}
+
+/// Follows the offset of a member's wall clock through its log.
+#[derive(Default)]
+pub(crate) struct MemberClock {
+    offset_ms: i64,
+    /// The offset before the last change, until a line no longer fits it.
+    previous_ms: i64,
+    changed_unix_ns: u64,
+}
+
+impl MemberClock {
+    pub(crate) fn with_offset(offset_ms: i64) -> Self {
+        Self {
+            offset_ms,
+            ..Self::default()
+        }
+    }
+
+    /// The true time of the log's next line.
+    pub(crate) fn correct(&mut self, line: &str, stamp: Stamp) -> Stamp {
+        let announced = line.split_once(OFFSET_MESSAGE);
+        if let Some(offset_ms) =
+            announced.and_then(|(_, rest)| rest.strip_suffix('}')?.parse().ok())
+        {
+            self.previous_ms = std::mem::replace(&mut self.offset_ms, offset_ms);
+            self.changed_unix_ns = stamp.unix_ns;
+            return stamp;
+        }
+        let without = |offset_ms: i64| {
+            stamp
+                .unix_ns
+                .saturating_add_signed(offset_ms.saturating_mul(-1_000_000))
+        };
+        if without(self.previous_ms).abs_diff(self.changed_unix_ns) > CHANGE_NS {
+            self.previous_ms = self.offset_ms;
+        }
+        let unix_ns = without(self.previous_ms);
+        Stamp { unix_ns, ..stamp }
+    }
 }
 
 /// Reads `"ts":"2026-12-17T07:42:01.123Z"`, also with `+0100`, the embedded store's `"ts":1797493321.123456`, and
@@ -66,6 +118,27 @@ fn number(line: &str) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn shifted_timestamps_get_their_true_time() {
+        const SECOND: i64 = 1_000_000_000;
+        let announcement = super::offset_line(-3_600_000);
+        let start = super::of(&announcement).unwrap();
+        let mut clock = super::MemberClock::default();
+        assert_eq!(clock.correct(announcement.trim_end(), start), start);
+        // The first line was stamped just before the change.
+        for (stamped, expected) in [
+            (-1_000, -1_000),
+            (-3_599 * SECOND, SECOND),
+            (0, 3_600 * SECOND),
+        ] {
+            let at = |ns| super::Stamp {
+                unix_ns: start.unix_ns.saturating_add_signed(ns),
+                ..start
+            };
+            assert_eq!(clock.correct("", at(stamped)), at(expected));
+        }
+    }
+
     use super::*;
 
     #[test]

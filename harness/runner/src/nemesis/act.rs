@@ -44,6 +44,7 @@ impl Nemesis {
                 on.each(|member| self.restart(member, None, *wait_ready))
                     .await
             }
+            Action::Clock(clock) => on.each(|member| self.shift_clock(clock, member)).await,
             Action::Cut(cut) => self.cut(step, cut, targets).await,
             Action::SlowLink(slow) => self.slow_link(step, slow, targets).await,
             Action::DropConnections(drop) => self.drop_connections(step, drop, targets).await,

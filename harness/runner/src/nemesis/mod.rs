@@ -48,6 +48,7 @@ mod act;
 mod armed;
 mod boundaries;
 mod clients;
+mod clock;
 mod custom_call;
 mod data;
 mod disk;

@@ -28,7 +28,7 @@ fn needed_with(plan: &Plan, binary: Option<&Path>) -> BTreeSet<Capability> {
         needed.insert(Capability::Namespaces);
     }
     needed.extend(plan.cluster.disk.map(|_| Capability::Disk));
-    if plan.cluster.crash_states > 0 || plan.cluster.shrink {
+    if plan.cluster.crash_states > 0 || plan.cluster.shrink || shifts_local_clocks(plan) {
         needed.insert(Capability::Syscalls);
     }
     for step in &plan.steps {
@@ -94,6 +94,26 @@ fn missing_endpoint(plan: &Plan) -> Option<String> {
     ))
 }
 
+/// A store of commands may be remote, and then shifts its clocks by its own command.
+fn shifts_local_clocks(plan: &Plan) -> bool {
+    plan.shifts_clocks() && plan.store.kind != StoreKind::Command
+}
+
+fn missing_clocks(plan: &Plan) -> Option<String> {
+    if !shifts_local_clocks(plan) {
+        return None;
+    }
+    if std::iter::once(&plan.store)
+        .chain(&plan.swaps)
+        .any(|store| store.is_wrapper)
+    {
+        return Some("clock faults: the store is a wrapper; pass its own executable".into());
+    }
+    failpoints::clock::probe()
+        .err()
+        .map(|why| format!("clock faults: {why}"))
+}
+
 fn missing_failpoints(plan: &Plan) -> Option<String> {
     let is_stock = std::iter::once(&plan.store)
         .chain(&plan.swaps)
@@ -119,7 +139,8 @@ pub(crate) fn missing_with(plan: &Plan, binary: Option<&Path>, launcher: &Path) 
         too_few_files(plan)
             .into_iter()
             .chain(missing_endpoint(plan))
-            .chain(missing_failpoints(plan)),
+            .chain(missing_failpoints(plan))
+            .chain(missing_clocks(plan)),
     );
     for capability in needed_with(plan, binary) {
         if let Err(why) = capability.probe_once(launcher) {

@@ -261,6 +261,9 @@ async fn record_cluster<T>(
     let driven = async {
         let options = cluster_options(plan, options, &dir);
         let cluster = prepare_cluster(environment.clone(), options, recorder.clone()).await?;
+        if plan.shifts_clocks() {
+            cluster.enable_clocks();
+        }
         Box::pin(work(&Admin::new(cluster, recorder.clone()))).await
     };
     let driven = tokio::select! {

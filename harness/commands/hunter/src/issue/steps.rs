@@ -254,6 +254,7 @@ fn describe(number: usize, step: &Step) -> String {
     let what = match &step.action {
         Action::Arm(arm) => &describe_armed(arm),
         Action::DelayThreads(_) => "holds threads briefly inside functions, as a busy machine can",
+        Action::Clock(_) => "shifts the wall clock",
         Action::Gofail { .. } => "sets a failpoint",
         Action::Disarm { .. } | Action::Release { .. } | Action::DiskHeal { .. } => {
             "undoes an injected fault"

@@ -36,12 +36,13 @@ const READ_LIMIT: Duration = Duration::from_secs(30);
 /// The actions that only a scenario file can use: the user's test command cannot request them with `gauntlet fault`.
 /// Some need preparation before the run, some must be in the plan for the checker to know about them, and some act on
 /// gauntlet's own clients.
-const SCENARIO_ONLY: [&str; 19] = [
+const SCENARIO_ONLY: [&str; 20] = [
     "arm",
     "backup",
     "restore_backup",
     "clients_pause",
     "clients_resume",
+    "clock",
     "corrupt_value",
     "delay_threads",
     "disk_fault",

@@ -27,6 +27,7 @@ pub(super) struct LogReader<'a> {
     at: u64,
     /// The offset of timestamps without a time zone.
     zone: Option<i64>,
+    clock: log_time::MemberClock,
     /// The time of the reported segment. Other entries are skipped.
     period: RangeInclusive<u64>,
 }
@@ -44,6 +45,7 @@ impl<'a> LogReader<'a> {
             fatal_lines: Vec::from_iter(run.fatal_lines().filter(|line| line.member == member)),
             at: start.map_or(0, |start| start.at),
             zone: None,
+            clock: log_time::MemberClock::default(),
             period,
         })
     }
@@ -82,19 +84,20 @@ impl<'a> LogReader<'a> {
     }
 
     /// Parses a line, or only the timestamp of a JSON line outside the period.
-    fn parse(&self, line: &str) -> Option<(Stamp, LogEntry)> {
-        let is_skipped = |stamp: &Stamp| {
-            let at = stamp.unix_ns.saturating_sub(self.started_unix_ns);
-            !stamp.local
-                && (at.saturating_add(SECOND) < *self.period.start() || at > *self.period.end())
+    fn parse(&mut self, line: &str) -> Option<(Stamp, LogEntry)> {
+        let is_json_of_long_run = self.period != (0..=u64::MAX) && line.starts_with('{');
+        let Some(stamp) = is_json_of_long_run.then(|| log_time::of(line)).flatten() else {
+            let (stamp, entry) = entry::parse(line)?;
+            return Some((self.clock.correct(line, stamp), entry));
         };
-        if self.period != (0..=u64::MAX)
-            && line.starts_with('{')
-            && let Some(stamp) = log_time::of(line).filter(is_skipped)
+        let stamp = self.clock.correct(line, stamp);
+        let at = stamp.unix_ns.saturating_sub(self.started_unix_ns);
+        if !stamp.local
+            && (at.saturating_add(SECOND) < *self.period.start() || at > *self.period.end())
         {
             return Some((stamp, LogEntry::default()));
         }
-        entry::parse(line)
+        Some((stamp, entry::parse(line)?.1))
     }
 
     fn advance(&mut self, stamp: Stamp) -> u64 {
@@ -222,6 +225,7 @@ mod tests {
             fatal_lines: Vec::new(),
             at: 0,
             zone: None,
+            clock: log_time::MemberClock::default(),
             period: SECOND / 2..=9 * SECOND,
         };
         let mut entries = Vec::new();

@@ -61,6 +61,7 @@ const REVOKED_AT_ONCE: usize = 256;
 /// be started is recorded as a note. Fails if the recorder has stopped.
 pub async fn heal(admin: &Admin) -> anyhow::Result<()> {
     let cluster = admin.cluster();
+    cluster.heal_clocks().await?;
     cluster.heal_disks().await?;
     let (paused, _) = cluster.broken().await;
     for member in paused {
