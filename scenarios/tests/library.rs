@@ -237,7 +237,8 @@ fn expected_verdicts_match_the_measurements_on_each_release() {
     let in_3_5_5 = format!("{in_early_3_5} auth-member-crash compact-hash-resume corrupt-alarm");
     let in_3_5_1 =
         format!("{in_early_3_5} apply-crash lease-negative lease-revoked reads-given-up wal-crash");
-    let in_3_4_23 = format!("{in_3_4_23} corrupt-compacted isolated-member locks rolling-restore");
+    let in_3_4_23 =
+        format!("{in_3_4_23} corrupt-compacted isolated-member lease-clock locks rolling-restore");
     for (version, broken) in [
         ("3.4.23", in_3_4_23.as_str()),
         ("3.5.0", &in_3_5_1),

@@ -15,6 +15,7 @@ mod bad_input;
 mod builds;
 mod checks;
 mod ci;
+mod clocks;
 mod cluster;
 mod cmd;
 mod connecting;

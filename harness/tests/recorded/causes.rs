@@ -228,6 +228,26 @@ impl Script {
                 self.term += 1;
                 self.lead("m2");
             }
+            "shifted-leader-clock" => {
+                self.lead("m3");
+                self.effect_on("m3", json!({"kind": "shifted_clock", "offset_ms": -1}));
+            }
+            "repeated-read-index" => {
+                self.effect("retried_read_index");
+                self.term += 1;
+                self.ask_on(
+                    "m1",
+                    json!({"op": "put", "key": "a", "value": "v"}),
+                    json!({"op": "put"}),
+                );
+                self.cite();
+                self.term -= 1;
+                self.ask(
+                    json!({"op": "range", "key": "a"}),
+                    json!({"op": "range", "kvs": [], "count": 0}),
+                );
+                self.cite();
+            }
             "lagging-leader" => {
                 self.lead("m1");
                 self.ask(

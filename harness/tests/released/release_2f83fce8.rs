@@ -34,7 +34,8 @@ fn runs_keep_their_known_bugs_their_fields_and_the_stages_of_their_crashes() {
         let crashes = &story["guarantees"]["crashes"];
         let mut without_roles = crashes.clone();
         for crash in without_roles.as_array_mut().unwrap() {
-            crash.as_object_mut().unwrap().remove("role");
+            let fields = crash.as_object_mut().unwrap();
+            fields.retain(|name, _| name != "role" && name != "transfer");
         }
         assert_eq!(without_roles, old_story["guarantees"]["crashes"]);
         assert!(crashes[0]["landing"]["stage"].is_string(), "{crashes}");

@@ -79,6 +79,9 @@ impl Reads {
         if self.waiters.is_empty() || under_way && !self.overdue(now) {
             return None;
         }
+        if under_way {
+            crate::warning!("waiting for ReadIndex response took too long, retrying");
+        }
         self.sent = now;
         let covers = self.waiters.len();
         // Planted #20418: a retry reuses the first attempt's ID, so the first response also completes

@@ -134,7 +134,9 @@ impl Features {
             Action::RestoreBackup { .. } => !self.segments,
             // A release can replace only a binary of etcd.
             Action::Swap { .. } => self.store.is_etcd_binary(),
-            Action::DelayThreads(_) => matches!(self.store, Store::Release(_) | Store::Path(_)),
+            Action::DelayThreads(_) | Action::Clock(_) => {
+                matches!(self.store, Store::Release(_) | Store::Path(_))
+            }
             _ => true,
         });
         let lacks_root = plan.cluster.disk.is_some() && self.machine == Machine::NoRoot;
