@@ -576,7 +576,22 @@ fn kills<'r>(run: &'r Run<'_>, finding: &'r Finding) -> impl Iterator<Item = (&'
         .filter(|event| event.event != ProcessEventKind::Started && !event.is_clean())
         .filter(|exit| exit.planned || Some(exit.at) != finding.at)
         .filter(|exit| is_faulty(finding, &exit.member))
+        .filter(|exit| !is_replaced_by_backup(run, exit))
         .map(|exit| (exit.member.as_str(), exit.at))
+}
+
+/// Whether a member never started from the files that an exit left, because it was restored from a backup first.
+fn is_replaced_by_backup(run: &Run<'_>, exit: &ProcessEvent) -> bool {
+    let mut restores = effects::of_kind(run, EffectKind::Restored, exit.at);
+    restores
+        .find(|restore| restore.member == exit.member)
+        .is_some_and(|restore| {
+            !run.all_processes().any(|start| {
+                start.event == ProcessEventKind::Started
+                    && start.member == exit.member
+                    && (exit.at..restore.at).contains(&start.at)
+            })
+        })
 }
 
 fn killed(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {

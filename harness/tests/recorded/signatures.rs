@@ -36,11 +36,11 @@ const OVERLAPS: &[(&str, &str)] = &[
 const OF_ANY_MEMBER: &str = "added-learner changed-release compacted compacted-delete compacted-past compacted-rewrite \
     corrupt-cluster corrupted-value denied-on-stream emptied endless-ttl first-events forced-after-write in-transaction \
     interrupted-compaction lagging-leader large-write last-events leader-changed negative-lease negative-stream once-empty out-of-space \
-    promoted-and-removed promoted-in-upgrade rejected-update renewed-at-deadline requested-progress restored";
+    promoted-and-removed promoted-in-upgrade rejected-update renewed-at-deadline repeated-read-index requested-progress restored \
+    shifted-leader-clock";
 
 /// The preconditions that describe the finding or the cluster, and not an earlier event.
-const TIMELESS: &str =
-    "endless-ttl in-transaction lagging-leader negative-stream requested-progress";
+const TIMELESS: &str = "endless-ttl in-transaction lagging-leader negative-stream repeated-read-index requested-progress";
 
 fn share_a_release(one: &Bug, other: &Bug) -> bool {
     let contains_a_start = |one: &Bug, other: &Bug| {
@@ -105,6 +105,27 @@ fn a_violation_matches_only_its_bug_and_only_with_its_cause(extent: Extent) {
     );
 }
 sweep!(a_violation_matches_only_its_bug_and_only_with_its_cause);
+
+#[test]
+fn a_kill_explains_nothing_if_a_backup_replaced_the_files_that_it_left() {
+    let symptom = Finding {
+        kind: Some(Kind {
+            what: "inversion".into(),
+            ..Kind::default()
+        }),
+        ..Finding::default()
+    };
+    for (causes, expected) in [
+        (["restored", "killed-in-compaction"], true),
+        (["killed-in-compaction", "restored"], false),
+    ] {
+        let (recorded, about, finding) = Script::of(&causes.map(String::from), &symptom).finish();
+        let run = in_current_format(&recorded, about);
+        let bug = bugs::find("17780").expect("a bug");
+        let is_matched = matches(bug, &run, Guarantee::Linearizable, &finding);
+        assert_eq!(is_matched, expected, "{causes:?}");
+    }
+}
 
 /// Checks a signature on the smallest records that have its causes. Returns what is wrong.
 fn check_scripted(
