@@ -97,6 +97,7 @@ fn files() -> Vec<(&'static str, &'static str)> {
         "watch-starved",
         "watch-tombstone",
         "watch-compacted",
+        "watch-buffer",
         "clients-leave",
         "stalled-connections",
         "abandoned-streams",
