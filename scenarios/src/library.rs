@@ -130,6 +130,7 @@ fn files() -> Vec<(&'static str, &'static str)> {
         "remove-leader",
         "lease-clock",
         "two-snapshots",
+        "replace-member",
     ];
     files
         .into_iter()

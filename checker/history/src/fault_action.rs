@@ -63,6 +63,8 @@ fault_actions! {
     Run "run",
     /// The rest of the traffic and its steps were skipped.
     Traffic "traffic",
+    /// The member that is added next has the name and addresses of the step's target.
+    ReuseAddress "reuse_address",
 }
 
 impl FaultAction {

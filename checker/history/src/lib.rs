@@ -137,7 +137,7 @@ pub const SCHEMA_MAJOR: u32 = 1;
 /// and crash states from 1.9. From 1.10 it has the event `writes`, `delay_threads`, `restore_options`,
 /// `cluster.member`, a request's `call` and `no_success_ms`, a client's `only`, a watcher's `user` and `stagger_ms`,
 /// and a store's `is_wrapper`. From 1.11, a `call` has its keys and values as text. From 1.12, `drawn` has `composed`.
-/// From 1.13 it has `clock`.
+/// From 1.13 it has `clock` and `reuse_address`.
 ///
 /// `results.json` has its own version too. It has `scope` and `comparison` from 1.1, `lines` and `related` from 1.2,
 /// `not_checked`, `allowance` and `by_design` from 1.3, and `strict_searches` from 1.4. From 1.5, a comparison has

@@ -221,6 +221,8 @@ preconditions! {
         = responses::shifted_leader_clock;
     RepeatedReadIndex "repeated-read-index" "the finding's read was served in a term that had ended, within ten seconds after a ReadIndex request was retried"
         = responses::repeated_read_index;
+    ReusedAddress "reused-address" "a faulty member joined with the addresses of a removed member"
+        = membership::reused_address;
     UnknownCause "unknown-cause" "never met: findings only resemble the bug"
         = unknown_cause;
 }

@@ -240,6 +240,21 @@ impl PeerProxies {
         Ok(())
     }
 
+    /// Hands the proxies' ports of `from` over to `to`, whose own ports are closed. The faults on links stay with their members.
+    #[doc(hidden)]
+    pub fn hand_over(&self, from: &str, to: &str, peer_port: u16, client_port: u16) {
+        let mut listeners = self.listeners();
+        for (clients, port) in [(None, peer_port), (Some(CLIENTS), client_port)] {
+            let Some(mut listener) = listeners.remove(&(from.into(), clients.is_some())) else {
+                continue;
+            };
+            listener.task.abort();
+            let proxy = self.config(to, clients, port);
+            listener.task = tokio::spawn(relay::serve(proxy, listener.socket.clone()));
+            listeners.insert((to.into(), clients.is_some()), listener);
+        }
+    }
+
     /// Sets the observer of new client connections. Only the first call has an effect.
     pub fn observe_clients(&self, observer: Arc<dyn Observer>) {
         let _ = self.observer.set(observer);

@@ -49,6 +49,7 @@ fn control_for(action: &Action) -> Option<Control> {
         | Action::RestoreOptions { .. }
         | Action::Swap { .. }
         | Action::MemberAdd { .. }
+        | Action::ReuseAddress { .. }
         | Action::MemberRemove { .. }
         | Action::MemberUpdate { .. }
         | Action::ForceNewCluster { .. } => Control::LocalProcess,

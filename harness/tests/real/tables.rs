@@ -91,6 +91,8 @@ pub(crate) const TOURS: [(&str, &str); 8] = [
         do = 'member_update', target = 'new'
         do = 'member_remove', target = 'm1', via = 'm1'
         do = 'restart', target = 'm1'
+        do = 'reuse_address', target = 'm1'
+        do = 'member_add'
         do = 'clients_pause'
         do = 'sleep', after = '500 ms'
         do = 'force_new_cluster', target = 'leader'

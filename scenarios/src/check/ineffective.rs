@@ -134,11 +134,7 @@ impl<'p> Simulation<'p> {
         let alias = target.to_string();
         let name = alias.split('@').next().unwrap_or_default();
         let reject = |why: &str| Err(format!("{name} {why}"));
-        let starts = matches!(
-            action,
-            Action::Restart { .. } | Action::ForceNewCluster { .. }
-        );
-        if is(|fact| fact.removed) && !starts {
+        if is(|fact| fact.removed) && !action.applies_to_removed() {
             return reject("has already left the cluster");
         }
         let down = is(|fact| fact.down);

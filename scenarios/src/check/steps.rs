@@ -53,6 +53,8 @@ pub(crate) fn check(plan: &Plan, flaw: &mut impl FnMut(At, String)) {
         in_flight: BTreeSet::new(),
         phase: StepPhase::Start,
         removed: BTreeSet::new(),
+        has_removed_role: false,
+        reused: BTreeSet::new(),
         has_backup: false,
         has_restored: false,
         has_copy: false,
@@ -171,6 +173,10 @@ struct StepValidator<'p> {
     in_flight: BTreeSet<&'static str>,
     phase: StepPhase,
     removed: BTreeSet<&'p str>,
+    /// Whether a step has removed a member that is only chosen during the run.
+    has_removed_role: bool,
+    /// The removed members whose addresses a new member has, as the steps name them.
+    reused: BTreeSet<String>,
     has_backup: bool,
     has_restored: bool,
     has_copy: bool,
@@ -266,15 +272,16 @@ impl<'p> StepValidator<'p> {
         let Some(target) = action.target() else {
             return Ok(TargetSet::default());
         };
+        if action.applies_to_removed() && self.reused.contains(&target.to_string()) {
+            return Err(format!(
+                "{target} has passed its addresses to a new member; name that member instead"
+            ));
+        }
         if let Target::Member(name) = target
             && !self.present.contains(name.as_str())
         {
             let adds = |step: &Step| matches!(&step.action, Action::MemberAdd { name: added, .. } if added == name);
-            let starts = matches!(
-                action,
-                Action::Restart { .. } | Action::ForceNewCluster { .. }
-            );
-            if starts && self.removed.contains(name.as_str())
+            if action.applies_to_removed() && self.removed.contains(name.as_str())
                 || action.can_precede_start() && later.iter().any(adds)
             {
                 return Ok(TargetSet {
@@ -307,6 +314,29 @@ impl<'p> StepValidator<'p> {
             }
             _ => self.links(action, reach),
         }
+    }
+
+    fn reuse_address(&mut self, target: &Target, by: &str) -> Result<(), String> {
+        if !is_member_name(by) || self.present.contains(by) || self.removed.contains(by) {
+            return Err(format!("{by:?} is not the name of a new member"));
+        }
+        if self.plan.cluster.network == Network::Namespaces {
+            return Err(
+                "addresses cannot be reused in network namespaces; use peer_proxies".into(),
+            );
+        }
+        let may_be_removed = match target {
+            Target::Member(name) if self.removed.contains(name.as_str()) => true,
+            Target::Member(_) | Target::Bound(_) => self.has_removed_role,
+            _ => false,
+        };
+        if !may_be_removed {
+            return Err(format!(
+                "no earlier step removes {target}; add a member_remove with as = \"old\", and reuse \"old\""
+            ));
+        }
+        self.reused.insert(target.to_string());
+        Ok(())
     }
 
     fn step(&mut self, action: &'p Action, reach: TargetSet<'p>) -> Result<(), String> {
@@ -363,7 +393,9 @@ impl<'p> StepValidator<'p> {
             Action::MemberPromote { .. } if self.learners.is_disjoint(&reach.members) => {
                 return Err(format!("no earlier step adds {} as a learner", reach.words));
             }
+            Action::ReuseAddress { target, by } => self.reuse_address(target, by)?,
             Action::MemberRemove { .. } => {
+                self.has_removed_role |= !reach.exact;
                 if reach.exact {
                     self.present
                         .retain(|member| !reach.members.contains(member));

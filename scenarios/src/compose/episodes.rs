@@ -23,7 +23,8 @@ const STEP_DELAY: &str = "5..60 ms";
 const LEFT_OUT: &str = "arm disarm release gofail delay_threads swap downgrade downgrade_cancel wait_cluster_version \
     disk_fault disk_heal flip_bit unhelpful_clients corrupt_value restore damage_files copy_files restore_options backup \
     request expect token_lifetime survey clients_pause clients_resume sleep heal wait_caught_up revoke_permission \
-    alarm_clear auth_enable flap_connections lose_response compact_past_watches blackhole_member expire_leases expire_tokens";
+    alarm_clear auth_enable reuse_address flap_connections lose_response compact_past_watches blackhole_member expire_leases \
+    expire_tokens";
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]

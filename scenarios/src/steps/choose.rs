@@ -59,11 +59,15 @@ impl Fields<'_, '_> {
     /// Returns the name of the next member to be added, such as `m4`, and gives it the step's `as` alias, if any.
     pub(super) fn new_member(&mut self) -> String {
         let name = self.binding();
-        let cast = &mut self.draft.cast;
-        cast.added += 1;
-        let member = format!("m{}", cast.members + cast.added);
+        let member = self.next_member();
+        self.draft.cast.added += 1;
         self.bind(name, &Target::Member(member.clone()));
         member
+    }
+
+    /// The name of the member that the next `member_add` adds.
+    pub(super) fn next_member(&self) -> String {
+        self.draft.cast.next_member()
     }
 
     fn choose(&mut self, field: &Field<'_>, noted: &str, name: Option<String>) -> Target {

@@ -271,6 +271,11 @@ actions! { f;
     }
     /// Shift the members' wall clocks until `heal`, or make them strobe.
     Clock "clock" [effect = "had its clock shifted"] (Clock)
+    /// Give a removed member's name and addresses to the member that the next `member_add` adds.
+    ReuseAddress "reuse_address" [one = true, needs = &[Feature::Membership, Feature::Clusters], quiet = true] {
+        target: Target = f.target(),
+        by: String = f.next_member()
+    }
 }
 
 impl Action {
@@ -293,6 +298,15 @@ impl Action {
         matches!(
             self,
             Self::Arm(_) | Self::DiskFault(_) | Self::Cut(_) | Self::SlowLink(_) | Self::Clock(_)
+        )
+    }
+
+    /// Whether the target may be a member that has been removed.
+    #[doc(hidden)]
+    pub fn applies_to_removed(&self) -> bool {
+        matches!(
+            self,
+            Self::Restart { .. } | Self::ForceNewCluster { .. } | Self::ReuseAddress { .. }
         )
     }
 

@@ -156,6 +156,7 @@ fn through_releases(f: &mut Fields<'_, '_>, rounds: &Field<'_>, out: &mut Vec<St
 }
 
 pub(crate) fn step(f: &mut Fields<'_, '_>, out: &mut Vec<Step>) {
+    out.extend(read_reuse(f, out.len()));
     let (index, problems) = (out.len(), f.table.source.count_problems());
     let step = read_step(f, index);
     if step.is_none() || f.table.source.count_problems() > problems {
@@ -165,6 +166,31 @@ pub(crate) fn step(f: &mut Fields<'_, '_>, out: &mut Vec<Step>) {
         f.finish();
     }
     out.extend(step);
+}
+
+/// Reads the `reuse` of a `member_add` as a step of its own, which `shrink` can then try to omit.
+fn read_reuse(f: &mut Fields<'_, '_>, index: usize) -> Option<Step> {
+    if f.take("do")?.text()? != "member_add" {
+        return None;
+    }
+    let field = f.take("reuse")?;
+    f.draft.step = index;
+    f.path = format!("steps.{}.action.", index + 1);
+    for at in [At::Step(index), At::Target(index)] {
+        f.draft.origin(at, field.place(), &f.table.label);
+    }
+    let action = Action::ReuseAddress {
+        target: f.others("reuse")?,
+        by: f.next_member(),
+    };
+    Some(Step {
+        phase: StepPhase::Traffic,
+        when: None,
+        after_us: 0,
+        background: false,
+        via: None,
+        action,
+    })
 }
 
 fn read_step(f: &mut Fields<'_, '_>, index: usize) -> Option<Step> {

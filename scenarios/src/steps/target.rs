@@ -71,9 +71,13 @@ impl TargetScope {
         (1..=self.members + self.added).map(|number| format!("m{number}"))
     }
 
+    pub(super) fn next_member(&self) -> String {
+        format!("m{}", self.members + self.added + 1)
+    }
+
     /// Also knows the member that the next `member_add` adds, by its name and as `joining`.
     pub(super) fn named(&self, name: &str) -> Option<Target> {
-        let next = format!("m{}", self.members + self.added + 1);
+        let next = self.next_member();
         let is_next = name == "joining" || name == next;
         let member = || {
             self.members()

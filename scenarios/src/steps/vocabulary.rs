@@ -17,7 +17,7 @@ pub const GROUPS: [(&str, &str); 11] = [
     ("functions", "arm disarm release gofail delay_threads"),
     (
         "membership",
-        "member_add member_promote member_remove member_update move_leader force_new_cluster",
+        "member_add reuse_address member_promote member_remove member_update move_leader force_new_cluster",
     ),
     (
         "maintenance",

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use super::effects::{describe, of_kind};
 use super::{Trigger, is_concerned, is_faulty};
 use crate::history::words::moment;
-use crate::history::{ClusterRequest, EffectKind, ProcessEvent, ProcessEventKind, Request};
+use crate::history::{
+    ClusterRequest, EffectKind, FaultAction, ProcessEvent, ProcessEventKind, Request,
+};
 use crate::known::members;
 use crate::run::{Class, Run};
 use crate::verdict::Finding;
@@ -41,6 +43,23 @@ fn joined_if(run: &Run<'_>, since: u64, counts: impl Fn(&str) -> bool) -> Option
 
 pub(super) fn joined(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
     joined_if(run, since, |member| is_faulty(finding, member))
+}
+
+pub(super) fn reused_address(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    let mut is_reused = false;
+    let mut successors = BTreeSet::new();
+    for step in run.all_steps() {
+        match step.kind() {
+            Some(FaultAction::ReuseAddress) => is_reused = step.completed().is_some(),
+            Some(FaultAction::MemberAdd) if std::mem::take(&mut is_reused) => {
+                successors.extend(step.targets.iter().map(String::as_str));
+            }
+            _ => {}
+        }
+    }
+    joined_if(run, since, |member| {
+        successors.contains(member) && is_faulty(finding, member)
+    })
 }
 
 pub(super) fn newcomer_leads_with_auth(

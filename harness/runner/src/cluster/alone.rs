@@ -184,6 +184,7 @@ impl Cluster {
         let member = find(&members, name).or_else(|_| find(&members, "m1"))?;
         let initial_cluster = format!("{name}={scheme}://127.0.0.1:{}", peer.port());
         let flags = Flags {
+            store_name: name,
             data_dir: dir.join("data"),
             client_port: client.port(),
             advertised_client_port: client.port(),

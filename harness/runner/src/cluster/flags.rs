@@ -13,6 +13,8 @@ use super::tls::MemberFiles;
 /// The values that the harness has chosen for one member.
 pub struct Flags<'a> {
     pub(super) name: &'a str,
+    /// The value of `--name`, which is a removed member's if this member reuses it.
+    pub(super) store_name: &'a str,
     pub(super) data_dir: PathBuf,
     pub(super) client_port: u16,
     /// The advertised client port: the proxy's, if there is one.
@@ -61,7 +63,7 @@ impl Flags<'_> {
 }
 
 places! { self;
-    "name": self.name,
+    "name": self.store_name,
     "data_dir": self.data_dir.display(),
     "client_host": CLIENT_HOST,
     "client_port": self.client_port,
@@ -97,6 +99,7 @@ impl Cluster {
         let site = inner.environment.site.as_ref();
         Flags {
             name,
+            store_name: &member.store_name,
             data_dir: member.data_dir(),
             client_port: member.client.port(),
             advertised_client_port: advertised.port(),

@@ -58,6 +58,10 @@ impl ExtraListener {
         })
     }
 
+    pub(super) fn swap_ports(&mut self, other: &mut Self) {
+        std::mem::swap(&mut self.port, &mut other.port);
+    }
+
     fn address(&self) -> String {
         let host = match self.kind {
             ListenerKind::Unix => "localhost",

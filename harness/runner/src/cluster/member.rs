@@ -58,6 +58,10 @@ pub(super) enum Control {
 
 pub(super) struct Member {
     pub(super) control: Control,
+    /// The value of `--name`. It differs from the name in the records if the member [reuses](super::reuse) one.
+    pub(super) store_name: String,
+    /// The member that has taken this removed member's name and addresses.
+    pub(super) successor: Option<String>,
     pub(super) client: PortLease,
     pub(super) listeners: Vec<ExtraListener>,
     /// The number of clients that have been assigned to one of the member's listeners.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use anyhow::anyhow;
+use anyhow::{anyhow, bail};
 use checker::history::{How, MemberInfo, ObservationRecord};
 
 use super::lifecycle::{Lifecycle, State};
@@ -34,6 +34,13 @@ impl Cluster {
         {
             let mut members = self.inner.members.lock().await;
             for entry in listed {
+                // A list may still have a removed member, under the name that its successor has now.
+                if members
+                    .values()
+                    .any(|member| member.was_replaced_as(entry.id))
+                {
+                    continue;
+                }
                 // A remote member may have any name.
                 let mut candidates = members.iter_mut();
                 let found = candidates.find(|(name, member)| match &member.control {
@@ -45,7 +52,7 @@ impl Cluster {
                         let peer_url = member.peer_url(self.inner.tls.is_some());
                         member.is_present() && entry.peer_urls.contains(&peer_url)
                     }
-                    _ => **name == entry.name,
+                    _ => member.store_name == entry.name && member.successor.is_none(),
                 });
                 if let Some((_, member)) = found {
                     member.id = entry.id;
@@ -173,11 +180,11 @@ impl Cluster {
         let mut entries = Vec::new();
         for peer in listed {
             // The list has no name for a member that has never served.
-            let own = members.iter().find(|(_, member)| {
+            let own = members.values().find(|member| {
                 let url = member.peer_url(self.inner.tls.is_some());
                 peer.peer_urls.contains(&url)
             });
-            let label = own.map_or(&peer.name, |(name, _)| name);
+            let label = own.map_or(&peer.name, |member| &member.store_name);
             entries.extend(peer.peer_urls.iter().map(|url| format!("{label}={url}")));
         }
         find_mut(&mut members, name)?.initial_cluster = entries.join(",");
@@ -243,6 +250,13 @@ impl Cluster {
     /// Waits until a removed member has exited and its files are no longer being changed. With `readmit`, it then counts as
     /// a member again.
     pub(crate) async fn prepare_removed(&self, name: &str, readmit: bool) -> anyhow::Result<()> {
+        if let Some(successor) = self
+            .of(name, |member| member.successor.clone())
+            .await
+            .flatten()
+        {
+            bail!("{successor} has taken the name and addresses of {name}");
+        }
         self.wait_for_removals().await?;
         if let Some(lock) = self.of(name, |member| member.sparse_lock.clone()).await {
             drop(lock.lock().await);
@@ -261,9 +275,11 @@ impl Cluster {
 
     /// The value of `--initial-cluster` that lists the current members.
     pub(super) fn initial_cluster(&self, members: &BTreeMap<String, Member>) -> String {
-        let present = members.iter().filter(|(_, member)| member.is_present());
-        let peers = present
-            .map(|(name, member)| format!("{name}={}", member.peer_url(self.inner.tls.is_some())));
+        let present = members.values().filter(|member| member.is_present());
+        let peers = present.map(|member| {
+            let url = member.peer_url(self.inner.tls.is_some());
+            format!("{}={url}", member.store_name)
+        });
         Vec::from_iter(peers).join(",")
     }
 

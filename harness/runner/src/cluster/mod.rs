@@ -42,6 +42,7 @@ mod removal;
 mod restore;
 mod restore_tool;
 mod retention;
+mod reuse;
 mod services;
 mod settings;
 mod shrink;
@@ -530,6 +531,8 @@ fn new_member(
     std::fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
     Ok(Member {
         control: Control::Local,
+        store_name: name.to_owned(),
+        successor: None,
         client: ports.lease()?,
         peer: ports.lease()?,
         proxy: ports.lease_if(options.plan.peer_proxies)?,

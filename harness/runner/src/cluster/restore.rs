@@ -130,13 +130,13 @@ impl Cluster {
         let members = self.inner.members.lock().await;
         let mut voters = Vec::new();
         let mut keeps_an_id = false;
-        for (name, member) in members.iter().filter(|(_, member)| member.is_present()) {
+        for member in members.values().filter(|member| member.is_present()) {
             let peer_url = member.peer_url(self.inner.tls.is_some());
             let id = member_id(&peer_url, &token);
             keeps_an_id |= id == member.id;
             voters.push(Peer {
                 id,
-                name: name.clone(),
+                name: member.store_name.clone(),
                 peer_urls: vec![peer_url],
                 ..Peer::default()
             });
@@ -176,9 +176,12 @@ impl Cluster {
             let dir = TempDir::with_prefix_in("restore", &member.dir)?;
             let log = member.dir.join("restore.log");
             let has_snap_file = writes_snap_file(&member.program.version);
+            let voter = cluster
+                .voters
+                .iter()
+                .find(|voter| voter.name == member.store_name);
             drop(members);
 
-            let voter = cluster.voters.iter().find(|voter| voter.name == *name);
             let voter = voter
                 .with_context(|| format!("{name} is not a member"))?
                 .clone();

@@ -223,6 +223,7 @@ mod tests {
         let (_, template) = Template::parse(command, &release.parse().unwrap()).unwrap();
         template.fill(&Flags {
             name: "m1",
+            store_name: "m1",
             data_dir: "d".into(),
             client_port: 1,
             advertised_client_port: 1,

@@ -65,6 +65,9 @@ impl Nemesis {
             }
             Action::ExpireTokens => self.expire_tokens(step).await,
             Action::MemberAdd { name, learner } => self.member_add(name, *learner).await,
+            Action::ReuseAddress { by, .. } => {
+                on.each(|member| cluster.reuse_address(member, by)).await
+            }
             Action::MemberPromote { .. } => {
                 on.each(|member| self.member_promote(step, member)).await
             }

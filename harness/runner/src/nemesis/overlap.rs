@@ -202,6 +202,7 @@ impl Nemesis {
                 Action::MemberAdd { name, .. } => needs_serving || !cluster.has_started(name).await,
                 _ if !other.has_begun() => false,
                 Action::Restart { .. } => needs_serving,
+                Action::MemberRemove { .. } => matches!(step.action, Action::ReuseAddress { .. }),
                 Action::Kill { .. } | Action::Terminate { .. } | Action::PowerLoss(_) => {
                     matches!(step.action, Action::Restart { .. })
                 }

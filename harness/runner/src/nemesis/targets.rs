@@ -21,10 +21,7 @@ impl Nemesis {
         for target in targets {
             let cluster = self.admin.cluster();
             let is_allowed = if cluster.was_removed(target).await {
-                matches!(
-                    action,
-                    Action::Restart { .. } | Action::ForceNewCluster { .. }
-                )
+                action.applies_to_removed()
             } else if action.can_precede_start() && !members.contains(target) {
                 cluster.await_member(target).await?;
                 true

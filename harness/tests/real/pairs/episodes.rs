@@ -60,8 +60,17 @@ const SETTINGS: [(&str, &str); 8] = [
 
 /// Episodes of several actions: the action that decides the topic, the [opening](Episode::opening) and the other steps.
 /// `RELEASE` stands for the store's release.
-const SEQUENCES: [(&str, &str, &str); 21] = [
+const SEQUENCES: [(&str, &str, &str); 22] = [
 ("restore_options", "do = 'restore_options', keep_ids = true", "do = 'restore', target = 'm1'"),
+    (
+        "reuse_address",
+        "",
+        "do = 'member_add', as = 'old'
+        do = 'member_remove', target = 'old'
+        do = 'reuse_address', target = 'old'
+        do = 'member_add', as = 'successor'
+        do = 'member_remove', target = 'successor'",
+    ),
     (
         "request",
         "",

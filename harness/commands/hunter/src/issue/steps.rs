@@ -255,6 +255,9 @@ fn describe(number: usize, step: &Step) -> String {
         Action::Arm(arm) => &describe_armed(arm),
         Action::DelayThreads(_) => "holds threads briefly inside functions, as a busy machine can",
         Action::Clock(_) => "shifts the wall clock",
+        Action::ReuseAddress { .. } => {
+            "gives a removed member's name and addresses to the next new member"
+        }
         Action::Gofail { .. } => "sets a failpoint",
         Action::Disarm { .. } | Action::Release { .. } | Action::DiskHeal { .. } => {
             "undoes an injected fault"

@@ -95,8 +95,13 @@ impl Admin {
     async fn find_list_with(&self, url: &str) -> anyhow::Result<Option<Vec<Member>>> {
         for voter in self.cluster.serving().await {
             let members = self.read_local_list(&voter).await?;
-            let mut urls = members.iter().flat_map(|member| &member.peer_urls);
-            if urls.any(|listed| listed == url) {
+            let listed = members
+                .iter()
+                .find(|member| member.peer_urls.iter().any(|listed| listed == url));
+            // A voter that lags may still list a removed member at this URL.
+            if let Some(listed) = listed
+                && !self.cluster.is_replaced(listed.id).await
+            {
                 return Ok(Some(members));
             }
         }

@@ -1,0 +1,63 @@
+//! `member_add` with `reuse`, on real members.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use crate::support::Gauntlet;
+
+const SCENARIO: &str = "name = 'replaced'
+    title = 'Replaced'
+    cluster = { peer_proxies = true, client_proxies = true, flags = ['--strict-reconfig-check=false'] }
+    traffic = { profile = 'writes', time = '1 s', clients = 3, rate = 20 }
+    step = [
+      { do = 'member_remove', target = 'm2' },
+      { do = 'member_add', reuse = 'm2' },
+      { do = 'cut', target = 'm4' },
+      { do = 'heal_network', after = '100 ms', target = 'm4' },
+      { do = 'kill', target = 'm4' },
+      { do = 'restart', target = 'm4' },
+    ]";
+
+#[test]
+#[ignore = "needs etcd 3.5.37"]
+fn a_successor_has_the_old_name_and_addresses_but_its_own_id_and_records() {
+    let gauntlet = Gauntlet::new();
+    let dir = gauntlet.out.path();
+    std::fs::write(dir.join("replaced.toml"), SCENARIO).unwrap();
+    let output = gauntlet.call(&["run", "replaced.toml", "--store", "etcd@3.5.37"]);
+    assert_eq!(output.status.code(), Some(0), "{output:?}");
+
+    let logged = |member: &str, field: &str| -> BTreeSet<String> {
+        let log =
+            std::fs::read_to_string(dir.join(format!("runs/latest/members/{member}/log"))).unwrap();
+        let lines = log
+            .lines()
+            .filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        lines
+            .filter_map(|line| Some(line.get(field)?.to_string()))
+            .collect()
+    };
+    for field in [
+        "name",
+        "listen-peer-urls",
+        "initial-advertise-peer-urls",
+        "advertise-client-urls",
+    ] {
+        assert!(!logged("m2", field).is_empty(), "{field}");
+        assert_eq!(logged("m2", field), logged("m4", field), "{field}");
+    }
+    let ids = ["m2", "m4"].map(|member| logged(member, "local-member-id"));
+    assert!(!ids[0].is_empty() && ids[0].is_disjoint(&ids[1]), "{ids:?}");
+}
+
+#[test]
+#[ignore = "needs etcd 3.5.5 and 3.5.37"]
+fn only_old_releases_accept_a_message_for_the_predecessor() {
+    for (store, code) in [("etcd@3.5.5", 5), ("etcd@3.5.37", 0)] {
+        let output = Gauntlet::new().call(&["run", "replace-member", "--store", store]);
+        assert_eq!(output.status.code(), Some(code), "{output:?}");
+        let printed = String::from_utf8_lossy(&output.stdout);
+        assert_eq!(printed.contains("PR 17078"), code == 5, "{printed}");
+    }
+}
