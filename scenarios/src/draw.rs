@@ -97,7 +97,16 @@ impl Unit {
 
     /// Reads `3`, `2..4`, `250 ms`, `0..20 ms`, `500 ms..2 s`.
     pub(crate) fn parse(self, text: &str) -> Result<Dist, String> {
-        let wrong = || format!("{text:?} is not understood; allowed: {}", self.examples());
+        let wrong = || {
+            let ends = text.split("..").map(|end| parse_duration(end.trim()));
+            if ends
+                .flatten()
+                .any(|end| end.as_micros() > LONGEST_TIME.into())
+            {
+                return format!("{text:?} is too long; allowed: at most 50 years");
+            }
+            format!("{text:?} is not understood; allowed: {}", self.examples())
+        };
         let Some((low, high)) = text.split_once("..") else {
             return self.number(text, None).map(Dist::Fixed).ok_or_else(wrong);
         };
@@ -174,6 +183,8 @@ mod tests {
     #[test]
     fn reads_times_to_the_microsecond() {
         assert_eq!(Unit::Micros.parse("250 ms"), Ok(Dist::Fixed(250_000)));
+        let too_long = Unit::Micros.parse("1 s..51 years").unwrap_err();
+        assert!(too_long.ends_with("at most 50 years"), "{too_long}");
         assert_eq!(Unit::Micros.parse("1h"), Ok(Dist::Fixed(HOUR)));
         assert_eq!(
             Unit::Micros.parse(".5..1 h"),

@@ -264,6 +264,11 @@ impl Precondition {
     pub(super) fn involves_all_members(self) -> bool {
         matches!(self, Self::RejectedReadInTxn | Self::PromotedInUpgrade)
     }
+
+    /// Whether another member's release can be the cause. A snapshot lacks what its sender's compaction dropped.
+    pub(super) fn reaches_other_members(self) -> bool {
+        self.involves_all_members() || self == Self::CompactedDelete
+    }
 }
 
 /// Finds the first event between `since` and the finding that matches `name`, which is a precondition or a plan action.

@@ -2,8 +2,8 @@
 //!
 //! The member that produced a finding must have run an affected release at that time. For a signature with
 //! preconditions, any time since the last of them counts, and for attribution by scenario any earlier time. After
-//! `refused-read-in-txn` and `promoted-in-upgrade` every member counts, because affected members can outvote a correct
-//! one, or send it a snapshot.
+//! `refused-read-in-txn`, `promoted-in-upgrade` and `compacted-delete` every member counts, because affected members can
+//! outvote a correct one, or send it a snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 

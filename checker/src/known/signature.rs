@@ -313,7 +313,10 @@ impl Signature {
             });
         };
         evidence = format!("{evidence} after {}", texts.join(", then "));
-        let scope = if self.can_outvote() {
+        let scope = if self
+            .preconditions()
+            .any(Precondition::reaches_other_members)
+        {
             Scope::ClusterSince(last.at)
         } else if self.preconditions().any(Precondition::is_timeless) {
             Scope::Producers
@@ -650,6 +653,25 @@ mod tests {
         let signature = json!({"what": "exit", "after": "read-txn-given-up"});
         assert!(by(signature.clone(), &recorded, &finding("exit", &["m2"])).is_some());
         assert_eq!(by(signature, &recorded, &finding("exit", &["m1"])), None);
+    }
+
+    #[test]
+    fn a_compaction_at_a_delete_concerns_the_releases_of_all_members() {
+        let ok = |response| json!({"status": "ok", "response": response});
+        let deleted = ok(json!({"op": "delete", "header": header(7), "deleted": 1}));
+        let compacted = ok(json!({"op": "compact", "header": header(8)}));
+        let requests = vec![
+            ("m1", json!({"op": "delete", "key": "a"}), deleted),
+            ("m1", json!({"op": "compact", "revision": 7}), compacted),
+        ];
+        let recorded = run(requests, &[]);
+        let signature = json!({"what": "resumable", "after": ["compacted-delete"]});
+        let signature: Signature = from_value(signature).unwrap();
+        let mut skipped = finding("resumable", &["m2"]);
+        skipped.revisions = vec![7];
+        let run = Run::of(&recorded, About::default());
+        let found = signature.match_finding(&run, Guarantee::Watch, &skipped);
+        assert!(matches!(found.unwrap().scope, Scope::ClusterSince(200)));
     }
 
     #[test]

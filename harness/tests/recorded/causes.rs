@@ -35,7 +35,12 @@ impl Script {
         let has = |names: &[&str]| causes.iter().any(|cause| names.contains(&cause.as_str()));
         if has(&["killed-alone"]) {
             script.list(&[3], false);
-        } else if has(&["joined", "learner-with-auth", "newcomer-leads-with-auth"]) {
+        } else if has(&[
+            "joined",
+            "learner-with-auth",
+            "newcomer-leads-with-auth",
+            "reused-address",
+        ]) {
             script.list(&[1, 2], false);
         } else {
             script.list(&[1, 2, 3], false);
@@ -273,6 +278,11 @@ impl Script {
                 } else {
                     self.lead("m3");
                 }
+            }
+            "reused-address" => {
+                self.fault("reuse_address");
+                self.fault("member_add");
+                self.add("joined");
             }
             "added-learner" => self.list(&[1, 2, 3], true),
             "learner-left" => {

@@ -273,9 +273,10 @@ impl<'p> StepValidator<'p> {
             return Ok(TargetSet::default());
         };
         if action.applies_to_removed() && self.reused.contains(&target.to_string()) {
-            return Err(format!(
-                "{target} has passed its addresses to a new member; name that member instead"
-            ));
+            return Err(
+                "the target has passed its addresses to a new member; name that member instead"
+                    .into(),
+            );
         }
         if let Target::Member(name) = target
             && !self.present.contains(name.as_str())
@@ -331,9 +332,7 @@ impl<'p> StepValidator<'p> {
             _ => false,
         };
         if !may_be_removed {
-            return Err(format!(
-                "no earlier step removes {target}; add a member_remove with as = \"old\", and reuse \"old\""
-            ));
+            return Err("no earlier step removes this member; add a member_remove with as = \"old\", and reuse \"old\"".into());
         }
         self.reused.insert(target.to_string());
         Ok(())

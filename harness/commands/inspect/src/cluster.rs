@@ -58,6 +58,32 @@ pub(crate) fn shares_url(left: &Peer, right: &Peer) -> bool {
         .any(|url| right.peer_urls.contains(url))
 }
 
+/// Omits each removed member whose successor at the same peer URL is inspected too, and returns a sentence about each.
+/// It needs no repair, and would be mistaken for that successor.
+pub(crate) fn omit_replaced(members: &mut Vec<InspectedMember>) -> Vec<String> {
+    let describe = |old: &InspectedMember| {
+        let old_peer = old.own_peer()?;
+        let successor = members.iter().find(|new| {
+            let is_in_place = new.own_peer().is_some_and(|peer| {
+                shares_url(peer, old_peer) && !new.membership.removed.contains(&peer.id)
+            });
+            is_in_place && new.membership.removed.contains(&old_peer.id)
+        })?;
+        Some(format!(
+            "{} was not checked: it was removed from the cluster, and {} has its address.",
+            old.name(),
+            successor.name()
+        ))
+    };
+    let sentences: Vec<_> = members.iter().map(describe).collect();
+    let mut is_replaced = sentences.iter().map(Option::is_some);
+    members.retain(|_| is_replaced.next() == Some(false));
+    for (position, member) in members.iter_mut().enumerate() {
+        member.position = position;
+    }
+    sentences.into_iter().flatten().collect()
+}
+
 /// Excludes members that belong to another cluster than the majority from the comparison. Returns an explanation if no
 /// cluster ID has a majority.
 pub(crate) fn separate_clusters(members: &mut [InspectedMember]) -> Option<String> {

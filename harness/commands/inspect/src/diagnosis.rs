@@ -50,6 +50,11 @@ pub(crate) fn diagnose_members(
         }
     }
     let mut found = Inspection::default();
+    // A repair may be asked to keep the data of a replaced member.
+    let replaced = match keep {
+        Some(_) => Vec::new(),
+        None => cluster::omit_replaced(&mut members),
+    };
     let mixed = cluster::separate_clusters(&mut members);
     let cluster = cluster::check_membership(&mut members)?;
     debug!("replaying the WALs and comparing the members");
@@ -57,6 +62,7 @@ pub(crate) fn diagnose_members(
     let unchecked = std::mem::take(&mut found.coverage.unchecked);
     found.coverage = cluster::check_quorum(&mut members, &cluster, &mut found.missing);
     found.coverage.unchecked = unchecked;
+    found.missing.extend(replaced);
 
     found
         .missing

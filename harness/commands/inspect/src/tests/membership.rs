@@ -72,6 +72,19 @@ fn cluster(changes: &[Change]) -> RawFiles {
 }
 
 #[test]
+fn a_removed_member_is_not_mistaken_for_its_successor() {
+    let files = cluster(&[remove(2), add(4, 2, false)]);
+    let found = files.inspect(&[1, 2, 3, 4], None);
+    let names: Vec<_> = found.members.iter().map(|member| &member.name).collect();
+    assert_eq!(names, ["m1", "m3", "m4"]);
+    assert_eq!(found.verdict, Verdict::Same, "{found:?}");
+    assert!(found.missing[0].starts_with("m2 was not checked"));
+
+    let without_successor = files.inspect(&[1, 2, 3], None);
+    assert_eq!(without_successor.verdict, Verdict::Damaged);
+}
+
+#[test]
 fn rejected_changes_leave_the_voters_as_they_are() {
     for (changes, voters) in [
         (vec![add(4, 2, false)], 2),
