@@ -229,8 +229,8 @@ fn auth_stale_permissions_follows_the_recipe() {
 #[test]
 fn expected_verdicts_match_the_measurements_on_each_release() {
     let in_3_4_23 = "auth-trespass auth-txn-read compact-crash compact-resume defrag-snapshot force-new-cluster \
-                     force-new-join kubernetes quota replace-member space-trespass watch-progress watch-slow watch-snapshot \
-                     watch-starved watch-tombstone";
+                     force-new-join kubernetes quota space-trespass watch-progress watch-slow watch-snapshot watch-starved \
+                     watch-tombstone";
     let in_early_3_5 = format!(
         "{in_3_4_23} corrupt-compacted auth-member-add auth-stale-permissions defrag-crash rolling-restore"
     );
