@@ -54,6 +54,7 @@ fn every_scenario_has_a_plan_for_ten_minutes() {
             "upgrade-log",
             "upgrade-replace",
             "downgrade",
+            "watch-buffer",
             "wal-purge",
             "snapshot-restore",
             "corrupt-periodic",
@@ -65,6 +66,7 @@ fn every_scenario_has_a_plan_for_ten_minutes() {
             "rolling-restore",
             "force-removed",
             "remove-leader",
+            "replace-member",
         ]
     );
 }
