@@ -69,7 +69,7 @@ pub use commands::{
 };
 pub use crash_states::kept_state_commands;
 pub use faults::NO_EFFECT;
-pub use imported::own_model::write_history_page;
+pub use imported::own_model::{write_annotated_history_page, write_history_page};
 pub use long_run::{SealedSegments, summarize_segment};
 pub use member_files::{
     LogEntry, LogEvent, LogLevel, MemberFiles, RaftEntry, StackFrame, StackGroup,

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use checker::generic::models::{KeyValue, KeyValueOp, Queue, QueueOp};
-use checker::generic::{Model, Operation, Options, Verdict, check};
+use checker::generic::{Annotation, Model, Operation, Options, Verdict, check};
 use flate2::read::GzDecoder;
 use serde_json::{Value, json};
 
@@ -25,6 +25,10 @@ fn path(name: &str) -> PathBuf {
 fn render<M: Model>(name: &str, model: &M, history: &[Operation<M::Op>]) -> (String, Value) {
     let verdict = check(model, history, &Options::default());
     reports::write_history_page(path(name), model, history, &verdict).unwrap();
+    read_page(name)
+}
+
+fn read_page(name: &str) -> (String, Value) {
     let page = std::fs::read_to_string(path(name)).unwrap();
     let (_, data) = page.split_once("application/gzip\">").unwrap();
     let packed = STANDARD.decode(data.split_once('<').unwrap().0).unwrap();
@@ -133,4 +137,30 @@ fn the_verdict_of_a_longer_history_is_rejected() {
     let verdict = Verdict::Holds { order: vec![0] };
     let error = reports::write_history_page(path("other"), &Queue, &[], &verdict).unwrap_err();
     assert_eq!(error.kind(), std::io::ErrorKind::InvalidInput);
+}
+
+#[test]
+fn annotations_give_each_client_a_lane_and_describe_the_counterexample() {
+    let history = [op(QueueOp::Enqueue(1), 0, 1), op(QueueOp::Dequeue(9), 2, 3)];
+    let verdict = check(&Queue, &history, &Options::default());
+    let annotations = [
+        Annotation::new(7, "push(1)"),
+        Annotation::new(42, "pop() is <nine>"),
+    ];
+    let write = |annotations| {
+        reports::write_annotated_history_page(
+            path("annotated"),
+            &Queue,
+            &history,
+            annotations,
+            &verdict,
+        )
+    };
+    write(&annotations).unwrap();
+    let (page, _) = read_page("annotated");
+    assert!(page.contains("explains pop() is &lt;nine&gt; (time 2 to 3)"));
+    assert!(page.contains("process 42"));
+
+    let error = write(&annotations[..1]).unwrap_err().to_string();
+    assert!(error.contains("1 annotations for 2 operations"), "{error}");
 }

@@ -117,15 +117,6 @@ impl<'a> Allowance<'a> {
         }
     }
 
-    /// Runs a search that may use one of this many equal shares of what is left.
-    pub(super) fn with_share<T>(&mut self, shares: u64, search: impl FnOnce(&mut Self) -> T) -> T {
-        let reserve = self.left - self.left.div_ceil(shares);
-        self.left -= reserve;
-        let result = search(self);
-        self.left += reserve;
-        result
-    }
-
     /// Counts comparisons with earlier search states, which take most of the time if many results are unknown.
     pub(super) fn charge_comparisons(&mut self, count: u64) {
         const PER_STATE: u64 = 8;

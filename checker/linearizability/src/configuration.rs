@@ -27,8 +27,8 @@ impl<const W: usize> Slots<W> {
         Self(std::array::from_fn(|i| self.0[i] & !other.0[i]))
     }
 
-    pub(super) fn within(&self, other: &Self) -> Self {
-        Self(std::array::from_fn(|i| self.0[i] & other.0[i]))
+    pub(super) fn len(&self) -> u32 {
+        self.0.iter().map(|word| word.count_ones()).sum()
     }
 
     pub(super) fn is_subset(&self, other: &Self) -> bool {
@@ -56,8 +56,19 @@ pub(super) struct Configuration<const W: usize> {
     pub(super) used: u32,
     /// The order of operations that led to this state, as an index into [`Trace`](super::tables::Trace).
     pub(super) trace: u32,
-    /// Pending operations that have taken effect.
+    /// Pending operations that have a place in the order.
     pub(super) done: Slots<W>,
+    /// The writes among them whose place is final. The others fitted somewhere without changing the state, so each may
+    /// still take effect later instead.
+    pub(super) applied: Slots<W>,
+}
+
+impl<const W: usize> Configuration<W> {
+    /// Frees the slot of an operation that has returned.
+    pub(super) fn release(&mut self, slot: u32) {
+        self.done.remove(slot);
+        self.applied.remove(slot);
+    }
 }
 
 /// A set of search states (configurations) in which none dominates another, that is, makes it redundant.
@@ -68,7 +79,6 @@ pub(super) struct Antichain<const W: usize> {
     all: Vec<Entry<W>>,
     /// A hash index over the search states, by model state and applied writes. Built only for larger sets.
     heads: HashMap<(u32, Slots<W>), u32, BuildFastHasher>,
-    writes: Slots<W>,
     /// The number of comparisons that the latest insertion made.
     pub(super) comparisons: u64,
 }
@@ -91,30 +101,26 @@ impl<const W: usize> Antichain<W> {
         Self {
             all: Vec::new(),
             heads: HashMap::default(),
-            writes: Slots::EMPTY,
             comparisons: 0,
         }
     }
 
-    /// Empties the set. `writes` identifies the writes that are pending from now on, by their indexes among the pending
-    /// operations.
-    pub(super) fn clear(&mut self, writes: Slots<W>) {
+    pub(super) fn clear(&mut self) {
         self.all.clear();
         if self.heads.capacity() > REUSE_MAX {
             self.heads = HashMap::default();
         } else if !self.heads.is_empty() {
             self.heads.clear();
         }
-        self.writes = writes;
     }
 
-    fn key(&self, configuration: &Configuration<W>) -> (u32, Slots<W>) {
-        (configuration.state, configuration.done.within(&self.writes))
+    fn key(configuration: &Configuration<W>) -> (u32, Slots<W>) {
+        (configuration.state, configuration.applied)
     }
 
     /// Adds a search state, unless one in the set makes it redundant. Returns whether it was added.
     pub(super) fn insert(&mut self, new: Configuration<W>, used: &UsedCounts) -> bool {
-        let key = self.key(&new);
+        let key = Self::key(&new);
         let by_table = self.all.len() >= SCAN_MAX;
         if by_table && self.heads.is_empty() {
             self.fill_table();
@@ -124,7 +130,7 @@ impl<const W: usize> Antichain<W> {
         self.comparisons = 0;
         while (at as usize) < self.all.len() {
             self.comparisons += 1;
-            let is_peer = by_table || self.key(&self.all[at as usize].configuration) == key;
+            let is_peer = by_table || Self::key(&self.all[at as usize].configuration) == key;
             let entry = &mut self.all[at as usize];
             if is_peer && !entry.dominated {
                 let old = &entry.configuration;
@@ -150,15 +156,10 @@ impl<const W: usize> Antichain<W> {
 
     fn fill_table(&mut self) {
         for at in 0..self.all.len() {
-            let key = self.key(&self.all[at].configuration);
+            let key = Self::key(&self.all[at].configuration);
             let next = self.heads.insert(key, at as u32).unwrap_or(NONE);
             self.all[at].next = next;
         }
-    }
-
-    pub(super) fn last_mut(&mut self) -> &mut Configuration<W> {
-        let last = self.all.last_mut().expect("not empty");
-        &mut last.configuration
     }
 
     pub(super) fn len(&self) -> usize {

@@ -25,6 +25,25 @@ impl<Op> Operation<Op> {
     }
 }
 
+/// What a page shows about an operation, besides its times. It has no influence on the verdict.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Annotation {
+    /// The client that sent the operation. Each client has a lane.
+    pub client: usize,
+    /// The operation with its result, such as `get("a") -> 1`.
+    pub description: String,
+}
+
+impl Annotation {
+    pub fn new(client: usize, description: impl Into<String>) -> Self {
+        Self {
+            client,
+            description: description.into(),
+        }
+    }
+}
+
 /// A step of a process, which has one operation in progress at a time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]

@@ -1,16 +1,15 @@
 //! Breadth-first search: steps through the history's events, and keeps only the states possible at the current one.
 
-use super::Model;
 use super::budget::{Allowance, Exhausted};
 use super::configuration::{Antichain, Configuration};
 use super::machine::{DeadEnd, Machine};
-use super::plan::{Event, Kind};
+use super::plan::Event;
 use super::tables::Number;
 
-pub(super) enum WalkResult<S> {
+pub(super) enum WalkResult {
     /// The breadth-first search reached the point just before the history event at which it was asked to stop.
     Reached,
-    DeadEnd(DeadEnd<S>),
+    DeadEnd(DeadEnd),
     /// More search states are possible at once than the budget allows.
     TooWide,
     Exhausted(Exhausted),
@@ -24,7 +23,7 @@ pub(super) struct Walk<const W: usize> {
 }
 
 impl<const W: usize> Walk<W> {
-    pub(super) fn new<M: Model>(machine: &mut Machine<M, W>) -> Self {
+    pub(super) fn new(machine: &mut Machine<W>) -> Self {
         Self {
             frontier: vec![machine.initial()],
             expansion: Expansion::new(),
@@ -32,18 +31,23 @@ impl<const W: usize> Walk<W> {
         }
     }
 
+    /// From now on, no model state is freed or renumbered.
+    pub(super) fn keep_states(&mut self) {
+        self.sweeper.states = usize::MAX;
+    }
+
     /// Frees the walk's other memory.
     pub(super) fn into_frontier(self) -> Vec<Configuration<W>> {
         self.frontier
     }
 
-    pub(super) fn until<M: Model>(
+    pub(super) fn until(
         &mut self,
         end: usize,
         width: usize,
-        machine: &mut Machine<M, W>,
+        machine: &mut Machine<W>,
         allowance: &mut Allowance,
-    ) -> WalkResult<M::State> {
+    ) -> WalkResult {
         let Self {
             frontier,
             expansion,
@@ -53,7 +57,7 @@ impl<const W: usize> Walk<W> {
             let number = match machine.plan.events[machine.at] {
                 Event::Call(number) => {
                     machine.forward();
-                    if !matches!(machine.plan.kinds[number as usize], Kind::Unknown { .. }) {
+                    if !machine.plan.is_unknown(number) {
                         for configuration in &mut *frontier {
                             machine.settle_one(configuration, number);
                         }
@@ -67,7 +71,7 @@ impl<const W: usize> Walk<W> {
                 Event::Return(number) => number,
             };
             let slot = machine.plan.slot(number);
-            if !frontier.iter().all(|c| c.done.has(slot)) {
+            if frontier.iter().any(|c| machine.may_take_effect(c, number)) {
                 match expansion.expand(machine, frontier, number, width, allowance) {
                     Ok(true) => {}
                     Ok(false) => return WalkResult::TooWide,
@@ -80,7 +84,7 @@ impl<const W: usize> Walk<W> {
                 frontier.extend(expansion.with.configurations());
             }
             for configuration in &mut *frontier {
-                configuration.done.remove(slot);
+                configuration.release(slot);
             }
             machine.forward();
             sweeper.sweep(machine, frontier);
@@ -105,9 +109,9 @@ impl<const W: usize> Expansion<W> {
 
     /// Finds all search states in which the returning operation has taken effect. Returns false if there are more than
     /// `width`.
-    fn expand<M: Model>(
+    fn expand(
         &mut self,
-        machine: &mut Machine<M, W>,
+        machine: &mut Machine<W>,
         frontier: &[Configuration<W>],
         number: Number,
         width: usize,
@@ -115,12 +119,13 @@ impl<const W: usize> Expansion<W> {
     ) -> Result<bool, Exhausted> {
         let slot = machine.plan.slot(number);
         let Self { without, with } = self;
-        without.clear(machine.writes);
-        with.clear(machine.writes);
+        without.clear();
+        with.clear();
         for &configuration in frontier {
             if configuration.done.has(slot) {
                 with.insert(configuration, &machine.used);
-            } else {
+            }
+            if machine.may_take_effect(&configuration, number) {
                 without.insert(configuration, &machine.used);
             }
         }
@@ -139,15 +144,20 @@ impl<const W: usize> Expansion<W> {
                     if !machine.settle(&mut next) {
                         return Ok(());
                     }
-                    let set = if next.done.has(slot) {
-                        &mut *with
-                    } else {
-                        &mut *without
-                    };
-                    if set.insert(next, &machine.used) {
-                        set.last_mut().trace = machine.place(from.trace, by);
+                    next.trace = machine.place(from.trace, by);
+                    let mut is_kept = false;
+                    let is_placed_now = next.applied.has(slot) || !from.done.has(slot);
+                    if next.done.has(slot) && is_placed_now {
+                        is_kept |= with.insert(next, &machine.used);
+                        allowance.charge_comparisons(with.comparisons);
                     }
-                    allowance.charge_comparisons(set.comparisons);
+                    if machine.may_take_effect(&next, number) {
+                        is_kept |= without.insert(next, &machine.used);
+                        allowance.charge_comparisons(without.comparisons);
+                    }
+                    if !is_kept {
+                        machine.trace.pop();
+                    }
                     Ok(())
                 })?;
             }
@@ -173,16 +183,20 @@ impl Default for Sweeper {
 }
 
 impl Sweeper {
-    fn sweep<M: Model, const W: usize>(
+    fn sweep<const W: usize>(
         &mut self,
-        machine: &mut Machine<M, W>,
+        machine: &mut Machine<W>,
         frontier: &mut [Configuration<W>],
     ) {
-        if machine.states.len() > self.states {
-            let named = frontier.iter_mut().map(|c| &mut c.state);
-            machine.states.retain(named, &machine.plan.model);
+        if machine.transitions.len_and_capacity().0 > self.states {
+            let mut states: Vec<_> = frontier.iter().map(|c| c.state).collect();
+            machine.transitions.retain(&mut states);
+            for (configuration, state) in frontier.iter_mut().zip(states) {
+                configuration.state = state;
+            }
             // Clearing a table takes time proportional to its capacity.
-            let often = (2 * machine.states.len()).max(machine.states.capacity() / 4);
+            let (len, capacity) = machine.transitions.len_and_capacity();
+            let often = (2 * len).max(capacity / 4);
             self.states = self.states.max(often);
         }
         if machine.trace.len() > self.trace {

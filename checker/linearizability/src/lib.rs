@@ -3,9 +3,11 @@
 //! # Usage
 //!
 //! 1. Implement [`Model`], the object's sequential behaviour. Only [`initial`](Model::initial) and
-//!    [`step`](Model::step) are required. Ready-made models are in [`models`](crate::models).
+//!    [`step`](Model::step) are required. Ready-made models are in [`models`](crate::models). If an operation
+//!    can lead to several states, implement [`NondeterministicModel`].
 //! 2. Record the clients' [`Operation`]s. An operation without a return has an unknown result.
-//! 3. Call [`check`]. The verdict includes its proof: either an order that [`replay`] confirms, or a
+//! 3. Call [`check`] or [`check_with_timeout`].
+//!    The verdict includes its proof: either an order that [`replay`] confirms, or a
 //!    [`Witness`], which explains why every order fails and names a few operations that are not
 //!    linearizable on their own ([`Witness::core`]).
 //! 4. If the check is too slow, implement the optional methods of [`Model`]: first
@@ -59,7 +61,8 @@
 //!
 //! * *Eager reads.* A read-only operation takes effect as soon as it is legal, without branching, since
 //!   its position affects no other operation. A complete history with revisions therefore needs only
-//!   one configuration at a time.
+//!   one configuration at a time. If the model calls nothing read-only, an operation counts as done wherever it leaves
+//!   the state unchanged, but may still take effect later instead.
 //! * *Dead configurations.* A configuration is dropped if [`Model::dead`] reports that one of its
 //!   pending operations can never become legal.
 //! * *Dominance.* Of two configurations with the same state and pending writes, the one with fewer
@@ -71,17 +74,18 @@
 //!   grows with the length of the history.
 //! * *Partitions* (Horn & Kroening, *Faster linearizability checking via P-compositionality*, 2015).
 //!
-//! The parts of a history share the budget in rounds, each of which tries a depth-first and a breadth-first search.
+//! The search is breadth-first while few configurations are possible, and best-first from there. It calls the model only
+//! on states that some order reaches; shrinking may reach others, and skips an attempt if the model panics. The parts of a history share the budget in rounds.
 //!
 //! A core is found by weakening the history: dropping reads and forgetting the results of writes. Both
-//! preserve every legal order, so a weakened history that still fails proves the violation. If more than
-//! eight results remain, the core may start in the middle of the history, from every configuration that
-//! is reachable there ([`Witness::starts`]).
+//! preserve every legal order, so a weakened history that still fails proves the violation. The core of a long
+//! history starts in its middle, from every configuration that is reachable there ([`Witness::starts`]).
 #![forbid(unsafe_code)]
 
+mod best_first;
 mod budget;
 mod configuration;
-mod depth;
+mod cuts;
 mod display;
 mod events;
 mod frontier;
@@ -90,6 +94,7 @@ mod machine;
 mod manual;
 mod methods;
 pub mod models;
+mod nondeterministic;
 mod parts;
 mod plan;
 mod prefix;
@@ -101,13 +106,16 @@ mod shrink;
 mod spec;
 mod starting_at;
 mod tables;
+mod timeout;
+mod transitions;
 mod witness;
 
 #[doc(hidden)]
 pub use budget::Exhausted;
-pub use events::{Event, EventError, history_from_events};
+pub use events::{Annotation, Event, EventError, history_from_events};
 #[doc(hidden)]
 pub use methods::{Anomaly, Decision, Refutation, Subject};
+pub use nondeterministic::{Nondeterministic, NondeterministicModel, PossibleStates};
 pub use parts::check;
 #[doc(hidden)]
 pub use parts::{Checked, check_parts};
@@ -119,6 +127,7 @@ pub use shrink::{CoreOperation, Start};
 #[cfg(any(test, feature = "stateright"))]
 pub use spec::{Spec, SpecOp};
 pub use starting_at::StartingAt;
+pub use timeout::check_with_timeout;
 pub use witness::{Refused, Survivor, Witness};
 
 use std::fmt::Debug;
@@ -232,12 +241,13 @@ pub struct Options<'a> {
     pub configurations_max: u64,
     /// The search's memory limit in bytes, excluding the history. The search stops before exceeding it.
     pub bytes_max: usize,
-    /// The number of simultaneously possible search states above which the search switches to depth-first; `usize::MAX`
+    /// The number of simultaneously possible search states above which the search switches to best-first; `usize::MAX`
     /// disables that.
     pub frontier_max: usize,
     pub threads: usize,
     pub partition: bool,
-    /// The maximum number of search states spent on minimizing a counterexample.
+    /// The maximum number of search states for each stage of minimizing a counterexample. A stage also gets no more than
+    /// about twice the work that the verdict took.
     pub core_max: u64,
     /// Set by the caller to end the search early; the verdict is then inconclusive.
     pub stop: Option<&'a AtomicBool>,

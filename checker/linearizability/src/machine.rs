@@ -1,51 +1,51 @@
-//! What the breadth-first and depth-first searches share: the pending operations, and the successors of a search state.
+//! What the breadth-first and best-first searches share: the pending operations, and the successors of a search state.
 
-use super::Model;
 use super::budget::Exhausted;
 use super::configuration::{Configuration, Slots};
 use super::plan::{Event, Kind, Plan};
-use super::tables::{NONE, Number, States, Trace, TraceNode, UsedCounts};
+use super::tables::{NONE, Number, Trace, TraceNode, UsedCounts};
+use super::transitions::Transitions;
 
-pub(super) enum SearchResult<S> {
-    Order(Vec<Number>),
-    DeadEnd(DeadEnd<S>),
-    Exhausted { reached: usize, why: Exhausted },
+pub(super) enum SearchResult {
+    /// The writes of a legal order; [`unfold`](super::replay::unfold) adds the reads.
+    Order(Vec<TraceNode>),
+    DeadEnd(DeadEnd),
+    Exhausted {
+        reached: usize,
+        why: Exhausted,
+    },
 }
 
 /// An operation that could not take effect in any search state.
-pub(super) struct DeadEnd<S> {
+pub(super) struct DeadEnd {
     pub(super) number: Number,
     /// A sample of the states reachable just before the operation, each with its pending operations.
-    pub(super) survivors: Vec<(S, Vec<Number>)>,
+    pub(super) survivors: Vec<(u32, Vec<Number>)>,
 }
 
 const SURVIVORS_MAX: usize = 8;
 
-pub(super) struct Machine<'a, M: Model, const W: usize> {
-    pub(super) plan: &'a Plan<'a, M>,
-    pub(super) states: States<M::State>,
+pub(super) struct Machine<'a, const W: usize> {
+    pub(super) plan: &'a Plan,
+    pub(super) transitions: &'a mut dyn Transitions,
     pub(super) used: UsedCounts,
     pub(super) trace: Trace,
     pub(super) at: usize,
     pub(super) pending: Vec<Number>,
     reads: Slots<W>,
-    pub(super) writes: Slots<W>,
+    writes: Slots<W>,
     /// Identical operations with unknown results form a class. For each class, how many have been invoked so far.
     called: Vec<u32>,
     /// The groups of identical operations with unknown results that have been invoked so far, in order of first
     /// invocation.
-    classes: Vec<u32>,
-    /// Whether an operation with an unknown result may take effect any number of times. That only adds orders.
-    pub(super) reuses_unknown: bool,
-    /// A buffer for [`Self::follow`].
-    candidates: Vec<Number>,
+    pub(super) classes: Vec<u32>,
 }
 
-impl<'a, M: Model, const W: usize> Machine<'a, M, W> {
-    pub(super) fn new(plan: &'a Plan<'a, M>) -> Self {
+impl<'a, const W: usize> Machine<'a, W> {
+    pub(super) fn new(plan: &'a Plan, transitions: &'a mut dyn Transitions) -> Self {
         Self {
             plan,
-            states: States::new(),
+            transitions,
             used: UsedCounts::new(),
             trace: Trace::new(),
             at: 0,
@@ -54,20 +54,16 @@ impl<'a, M: Model, const W: usize> Machine<'a, M, W> {
             writes: Slots::EMPTY,
             called: vec![0; plan.classes.len()],
             classes: Vec::new(),
-            reuses_unknown: false,
-            candidates: Vec::new(),
         }
     }
 
     pub(super) fn initial(&mut self) -> Configuration<W> {
-        let model = &self.plan.model;
         Configuration {
-            state: self
-                .states
-                .intern(self.plan.start.clone(), |s| model.bytes(s)),
+            state: self.transitions.restart(),
             used: 0,
             trace: NONE,
             done: Slots::EMPTY,
+            applied: Slots::EMPTY,
         }
     }
 
@@ -126,93 +122,137 @@ impl<'a, M: Model, const W: usize> Machine<'a, M, W> {
         self.writes.remove(self.plan.slot(number));
     }
 
+    /// Whether an operation with a known result is legal in `state`, and is known to leave it unchanged.
+    fn fits_as_read(&self, state: u32, number: Number) -> bool {
+        match self.plan.kinds[number as usize] {
+            Kind::Read { .. } => self.transitions.accepts(state, number),
+            _ => self.plan.detects_reads && self.transitions.preserves(state, number),
+        }
+    }
+
     /// Applies a newly invoked operation to a search state if it is a read that is legal there. The other pending reads
     /// need not be tried, since that was done when the state was reached.
     pub(super) fn settle_one(&self, configuration: &mut Configuration<W>, number: Number) {
-        if let Kind::Read { slot } = self.plan.kinds[number as usize] {
-            let state = self.states.get(configuration.state);
-            if self.plan.model.accepts(state, self.plan.op(number)) {
-                configuration.done.insert(slot);
-            }
+        if self.fits_as_read(configuration.state, number) {
+            configuration.done.insert(self.plan.slot(number));
         }
     }
 
     /// Whether a newly called operation has not taken effect and never can.
     pub(super) fn is_dead(&self, configuration: &Configuration<W>, number: Number) -> bool {
-        let state = self.states.get(configuration.state);
-        let op = self.plan.op(number);
         let slot = self.plan.slot(number);
-        !configuration.done.has(slot) && self.plan.model.dead(state, op)
+        !configuration.done.has(slot) && self.transitions.is_dead(configuration.state, number)
     }
 
     /// Applies every legal pending read. Returns false if some pending operation can never take effect.
     pub(super) fn settle(&self, configuration: &mut Configuration<W>) -> bool {
-        let state = self.states.get(configuration.state);
-        let model = &self.plan.model;
-        for slot in self.reads.without(&configuration.done).iter() {
-            let op = self.plan.op(self.pending[slot as usize]);
-            if model.accepts(state, op) {
-                configuration.done.insert(slot);
-            } else if model.dead(state, op) {
+        let state = configuration.state;
+        for number in self.undone(configuration) {
+            if self.fits_as_read(state, number) {
+                configuration.done.insert(self.plan.slot(number));
+            } else if self.transitions.is_dead(state, number) {
                 return false;
             }
         }
-        let mut writes = self.writes.without(&configuration.done).iter();
-        !writes.any(|slot| model.dead(state, self.plan.op(self.pending[slot as usize])))
+        true
     }
 
-    /// Yields every search state that is reached from `from` by applying one pending write or unknown-result operation,
-    /// writes first. The new states have no pending reads applied yet, and still refer to the operation order of
-    /// `from`.
+    /// The pending operations with known results that have no place in the order yet.
+    fn undone(
+        &self,
+        configuration: &Configuration<W>,
+    ) -> impl Iterator<Item = Number> + use<'_, 'a, W> {
+        let reads = self.reads.without(&configuration.done).iter();
+        let writes = self.writes.without(&configuration.done).iter();
+        reads.chain(writes).map(|slot| self.pending[slot as usize])
+    }
+
+    pub(super) fn pending_writes(&self) -> impl Iterator<Item = Number> {
+        self.writes.iter().map(|slot| self.pending[slot as usize])
+    }
+
+    /// Whether the search must still try to place a pending operation after a search state.
+    pub(super) fn may_take_effect(&self, configuration: &Configuration<W>, number: Number) -> bool {
+        match self.plan.kinds[number as usize] {
+            Kind::Read { slot } => !configuration.done.has(slot),
+            Kind::Write { slot } => !configuration.applied.has(slot),
+            Kind::Unknown { .. } => false,
+        }
+    }
+
+    /// The search state after a pending write, unless that is illegal or redundant. The new state has no pending reads
+    /// applied yet, and still refers to the operation order of `from`.
+    pub(super) fn apply_write(
+        &mut self,
+        from: Configuration<W>,
+        number: Number,
+    ) -> Option<(Number, Configuration<W>)> {
+        let plan = self.plan;
+        let slot = plan.slot(number);
+        if from.applied.has(slot) {
+            return None;
+        }
+        let state = self.transitions.step(from.state, number)?;
+        if plan.detects_reads && state == from.state {
+            return None;
+        }
+        // Of equal writes, the one that returns first can always go first.
+        let goes_first = |other_slot: u32| {
+            let other = self.pending[other_slot as usize];
+            plan.twins[other as usize] == plan.twins[number as usize]
+                && from.done.has(other_slot) == from.done.has(slot)
+                && plan.deadline(other) < plan.deadline(number)
+        };
+        if plan.has_twins && self.writes.without(&from.applied).iter().any(goes_first) {
+            return None;
+        }
+        let mut next = Configuration { state, ..from };
+        next.done.insert(slot);
+        next.applied.insert(slot);
+        Some((number, next))
+    }
+
+    /// Like [`Self::apply_write`], for the next unused operation of the class at this position of `classes`.
+    pub(super) fn apply_unknown(
+        &mut self,
+        from: Configuration<W>,
+        position: usize,
+    ) -> Option<(Number, Configuration<W>)> {
+        let class = self.classes[position];
+        let count = self.used.count(from.used, class);
+        if count == self.called[class as usize] {
+            return None;
+        }
+        let number = self.plan.classes[class as usize][count as usize];
+        let state = self.transitions.step(from.state, number)?;
+        if state == from.state {
+            return None;
+        }
+        let used = self.used.plus_one(from.used, class);
+        Some((
+            number,
+            Configuration {
+                state,
+                used,
+                ..from
+            },
+        ))
+    }
+
+    /// Yields every search state that is reached from `from` by applying one pending write or unknown-result operation.
     pub(super) fn follow(
         &mut self,
         from: Configuration<W>,
         mut emit: impl FnMut(&mut Self, Number, Configuration<W>) -> Result<(), Exhausted>,
     ) -> Result<(), Exhausted> {
-        let plan = self.plan;
-        let mut candidates = std::mem::take(&mut self.candidates);
-        candidates.clear();
-        let open = self.writes.without(&from.done).iter();
-        candidates.extend(open.map(|slot| self.pending[slot as usize]));
-        // Of equal writes, the one that returns first can always go first.
-        candidates
-            .sort_unstable_by_key(|number| (plan.twins[*number as usize], plan.deadline(*number)));
-        candidates.dedup_by_key(|number| plan.twins[*number as usize]);
-        candidates.sort_unstable_by_key(|number| plan.deadline(*number));
-        for &number in &candidates {
-            let slot = plan.slot(number);
-            if let Some(state) = self.step(from.state, number) {
-                let mut next = Configuration { state, ..from };
-                next.done.insert(slot);
-                emit(self, number, next)?;
+        for slot in self.writes.without(&from.applied).iter() {
+            if let Some((by, next)) = self.apply_write(from, self.pending[slot as usize]) {
+                emit(self, by, next)?;
             }
         }
-        self.candidates = candidates;
         for position in 0..self.classes.len() {
-            let class = self.classes[position];
-            let count = self.used.count(from.used, class);
-            if count == self.called[class as usize] {
-                continue;
-            }
-            let number = self.plan.classes[class as usize][count as usize];
-            match self.step(from.state, number) {
-                Some(state) if state != from.state => {
-                    let used = if self.reuses_unknown {
-                        from.used
-                    } else {
-                        self.used.plus_one(from.used, class)
-                    };
-                    emit(
-                        self,
-                        number,
-                        Configuration {
-                            state,
-                            used,
-                            ..from
-                        },
-                    )?;
-                }
-                _ => {}
+            if let Some((by, next)) = self.apply_unknown(from, position) {
+                emit(self, by, next)?;
             }
         }
         Ok(())
@@ -227,12 +267,6 @@ impl<'a, M: Model, const W: usize> Machine<'a, M, W> {
         self.classes.iter().flat_map(used).copied().collect()
     }
 
-    fn step(&mut self, state: u32, number: Number) -> Option<u32> {
-        let model = &self.plan.model;
-        let next = model.step(self.states.get(state), self.plan.op(number))?;
-        Some(self.states.intern(next, |s| model.bytes(s)))
-    }
-
     /// Appends an operation to the order being built, as taking effect at the next event of the history.
     pub(super) fn place(&mut self, before: u32, number: Number) -> u32 {
         self.trace.push(TraceNode {
@@ -244,8 +278,9 @@ impl<'a, M: Model, const W: usize> Machine<'a, M, W> {
 
     pub(super) fn bytes(&self) -> usize {
         // Garbage collection needs a `u32` per state or trace node.
-        let sweep = 4 * self.states.len().max(self.trace.len());
-        self.plan.bytes + self.states.bytes() + self.used.bytes() + self.trace.bytes() + sweep
+        let (states, _) = self.transitions.len_and_capacity();
+        let sweep = 4 * states.max(self.trace.len());
+        self.plan.bytes + self.transitions.bytes() + self.used.bytes() + self.trace.bytes() + sweep
     }
 
     /// The number of operations that returned before the current event.
@@ -256,33 +291,26 @@ impl<'a, M: Model, const W: usize> Machine<'a, M, W> {
             .count()
     }
 
-    pub(super) fn exhausted(&self, why: Exhausted) -> SearchResult<M::State> {
+    pub(super) fn exhausted(&self, why: Exhausted) -> SearchResult {
         let reached = self.reached();
         SearchResult::Exhausted { reached, why }
     }
 
     /// Describes the search states that remained when an operation could not take effect.
-    pub(super) fn dead_end(
-        &self,
-        number: Number,
-        configurations: &[Configuration<W>],
-    ) -> DeadEnd<M::State> {
-        let mut survivors: Vec<(M::State, Vec<Number>)> = Vec::new();
+    pub(super) fn dead_end(&self, number: Number, configurations: &[Configuration<W>]) -> DeadEnd {
+        let mut survivors: Vec<(u32, Vec<Number>)> = Vec::new();
         for configuration in configurations {
-            let state = self.states.get(configuration.state);
-            if survivors.len() == SURVIVORS_MAX || survivors.iter().any(|(s, _)| s == state) {
+            let state = configuration.state;
+            if survivors.len() == SURVIVORS_MAX || survivors.iter().any(|(s, _)| *s == state) {
                 continue;
             }
-            let open = self.reads.iter().chain(self.writes.iter());
-            let known = open
-                .filter(|&slot| !configuration.done.has(slot))
-                .map(|slot| self.pending[slot as usize]);
+            let known = self.undone(configuration);
             let unknown = self.classes.iter().filter_map(|&class| {
                 let count = self.used.count(configuration.used, class);
                 let left = count < self.called[class as usize];
                 left.then(|| self.plan.classes[class as usize][count as usize])
             });
-            survivors.push((state.clone(), known.chain(unknown).collect()));
+            survivors.push((state, known.chain(unknown).collect()));
         }
         DeadEnd { number, survivors }
     }

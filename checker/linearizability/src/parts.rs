@@ -70,8 +70,10 @@ pub fn check_parts<M: Model>(
             part,
             operation,
             survivors,
+            work,
         }) => {
-            let witness = Witness::new(model, history, part, operation, survivors, None, options);
+            let witness =
+                Witness::of_dead_end(model, history, part, operation, survivors, work, options);
             Verdict::Violated { witness }.into()
         }
         Err(NoOrder::Exhausted { part, reached, why }) => Checked {
@@ -91,6 +93,7 @@ pub(super) enum NoOrder<'a, S> {
         part: &'a [usize],
         operation: usize,
         survivors: Vec<(S, Vec<usize>)>,
+        work: u64,
     },
     Exhausted {
         part: &'a [usize],
@@ -142,11 +145,13 @@ pub(super) fn find_order<'a, M: Model>(
             PartResult::DeadEnd {
                 operation,
                 survivors,
+                work,
             } => {
                 return Err(NoOrder::DeadEnd {
                     part,
                     operation,
                     survivors,
+                    work,
                 });
             }
             PartResult::Exhausted { reached, why } => {
@@ -165,7 +170,7 @@ pub(super) fn find_order<'a, M: Model>(
     match replay_parts(model, history, parts, &order) {
         Ok(()) => Ok(order),
         Err(why) => Err(NoOrder::Invalid(format!(
-            "the order found does not replay: {why}"
+            "the order found does not replay: {why}; check that no read-only operation changes the state"
         ))),
     }
 }
@@ -176,8 +181,36 @@ pub(super) fn decide_or_refute<'a, M: Model<Op: 'a>>(
     operations: impl IntoIterator<Item = &'a Operation<M::Op>>,
 ) -> Option<Decision> {
     let operations: Vec<_> = operations.into_iter().collect();
-    let refute = || model.refute(start, &operations).map(Decision::Refuted);
-    model.decide(start, &operations).or_else(refute)
+    // The methods take the latest time for "never".
+    let is_latest =
+        |operation: &&Operation<M::Op>| operation.ret.unwrap_or(operation.call) == u64::MAX;
+    if operations.iter().any(is_latest) {
+        let ranked = replace_times_by_ranks(&operations);
+        return decide_in_time(model, start, &ranked.iter().collect::<Vec<_>>());
+    }
+    decide_in_time(model, start, &operations)
+}
+
+fn decide_in_time<M: Model>(
+    model: &M,
+    start: &M::State,
+    operations: &[&Operation<M::Op>],
+) -> Option<Decision> {
+    let refute = || model.refute(start, operations).map(Decision::Refuted);
+    model.decide(start, operations).or_else(refute)
+}
+
+fn replace_times_by_ranks<Op: Clone>(operations: &[&Operation<Op>]) -> Vec<Operation<Op>> {
+    let mut times: Vec<u64> = operations.iter().map(|operation| operation.call).collect();
+    times.extend(operations.iter().filter_map(|operation| operation.ret));
+    times.sort_unstable();
+    let rank = |time: u64| times.partition_point(|other| *other < time) as u64;
+    let ranked = operations.iter().map(|operation| Operation {
+        op: operation.op.clone(),
+        call: rank(operation.call),
+        ret: operation.ret.map(rank),
+    });
+    ranked.collect()
 }
 
 fn validate<Op>(history: &[Operation<Op>]) -> Result<(), String> {

@@ -2,34 +2,43 @@
 
 use super::plan::{Event, Kind, Plan};
 use super::tables::{Number, TraceNode};
+use super::transitions::ModelTransitions;
 use super::{Model, Operation};
 
 /// Reconstructs the full order from the writes and unknown-result operations that the search placed, by
 /// inserting each read as soon as it is legal.
-pub(super) fn unfold<M: Model>(plan: &Plan<M>, path: &[TraceNode]) -> Vec<Number> {
-    let mut order = Vec::with_capacity(plan.operations.len());
-    let mut state = plan.start.clone();
+pub(super) fn unfold<M: Model>(
+    plan: &Plan,
+    transitions: &ModelTransitions<M>,
+    path: &[TraceNode],
+) -> Vec<Number> {
+    let model = &transitions.model;
+    let fits_as_read = |state: &M::State, number: Number| {
+        let op = transitions.op(number);
+        match plan.kinds[number as usize] {
+            Kind::Read { .. } => model.accepts(state, op),
+            _ => model.step(state, op).as_ref() == Some(state),
+        }
+    };
+    let mut order = Vec::with_capacity(plan.index.len());
+    let mut state = transitions.start.clone();
     let mut waiting: Vec<Number> = Vec::new();
+    let mut is_in_path = vec![false; plan.index.len()];
+    for placed in path {
+        is_in_path[placed.number as usize] = true;
+    }
     let mut path = path.iter().peekable();
     for (at, event) in (0..).zip(&plan.events) {
         match *event {
-            Event::Call(number) => {
-                if let Kind::Read { .. } = plan.kinds[number as usize] {
-                    if plan.model.accepts(&state, plan.op(number)) {
-                        order.push(number);
-                    } else {
-                        waiting.push(number);
-                    }
-                }
-            }
+            Event::Call(number) if is_in_path[number as usize] || plan.is_unknown(number) => {}
+            Event::Call(number) if fits_as_read(&state, number) => order.push(number),
+            Event::Call(number) => waiting.push(number),
             Event::Return(_) => {
                 while let Some(placed) = path.next_if(|placed| placed.event == at) {
                     order.push(placed.number);
-                    if let Some(next) = plan.model.step(&state, plan.op(placed.number)) {
-                        state = next;
-                    }
+                    model.apply(&mut state, transitions.op(placed.number));
                     waiting.retain(|&number| {
-                        let accepted = plan.model.accepts(&state, plan.op(number));
+                        let accepted = fits_as_read(&state, number);
                         if accepted {
                             order.push(number);
                         }

@@ -1,18 +1,22 @@
 //! Shares the search's budget among the parts of a history, so that a hard part hides no violation in another.
 //!
 //! Every open part gets a budget in proportion to its size, which grows from round to round. Each round starts afresh,
-//! so only the running searches hold memory, and the result does not depend on how threads are scheduled.
+//! so only the running searches hold memory, and the result does not depend on how threads are scheduled. The second
+//! round makes another [`Guess`] at the order.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::budget::{Allowance, Exhausted};
 use super::machine::SearchResult;
-use super::plan::{BYTES_PER_OPERATION, Plan};
+use super::plan::{BYTES_PER_OPERATION, Guess};
+use super::replay::unfold;
 use super::search::search;
+use super::transitions::prepare;
 use super::{Model, Operation, Options};
 
 /// The first round's number of search states for each operation.
-const FIRST_BUDGET: u64 = 128;
+const FIRST_BUDGET: u64 = 64;
 const GROWTH: u64 = 4;
 
 /// Operations are numbered by their index in the history.
@@ -21,6 +25,8 @@ pub(super) enum PartResult<S> {
     DeadEnd {
         operation: usize,
         survivors: Vec<(S, Vec<usize>)>,
+        /// The number of search states that the proof took.
+        work: u64,
     },
     Exhausted {
         reached: usize,
@@ -49,18 +55,28 @@ pub(super) fn search_in_rounds<M: Model>(
         let wanted = GROWTH
             .saturating_pow(round)
             .saturating_mul(FIRST_BUDGET * size);
-        let is_last = wanted.saturating_mul(GROWTH) > left;
+        let is_last = (round > 1 && open.len() == 1) || wanted.saturating_mul(GROWTH) > left;
+        let guess = if round == 1 && !is_last {
+            Guess::End
+        } else {
+            Guess::Middle
+        };
         let budget = if is_last { left } else { wanted };
         let workers = threads.clamp(1, open.len());
-        let searched = run_until_violated(&open, workers, |at| {
-            let share = u128::from(budget) * parts[at].len() as u128 / u128::from(size.max(1));
+        let searched: Vec<_> = open.iter().map(|_| OnceLock::new()).collect();
+        run_until_violated(open.len(), workers, &|position| {
+            let part = parts[open[position]];
+            let share = u128::from(budget) * part.len() as u128 / u128::from(size.max(1));
             let mut allowance = Allowance::new(options, share as u64);
             allowance.bytes_max /= workers;
-            let result = search_part(model, history, parts[at], round, &mut allowance);
-            (result, share as u64 - allowance.left)
+            let result = search_part(model, history, part, guess, &mut allowance);
+            let is_violated = matches!(result, PartResult::DeadEnd { .. });
+            searched[position].get_or_init(|| (result, share as u64 - allowance.left));
+            is_violated
         });
-        let before = std::mem::take(&mut open).len();
-        for (at, result, spent) in searched {
+        let before = open.len();
+        for (at, searched) in std::mem::take(&mut open).into_iter().zip(searched) {
+            let (result, spent) = searched.into_inner().expect("no earlier part is violated");
             left -= spent;
             results[at] = result;
             match results[at] {
@@ -89,45 +105,36 @@ pub(super) fn search_in_rounds<M: Model>(
     results
 }
 
-/// Searches parts on several threads. Returns, in order, the results and costs of at least all up to the first violated one.
-fn run_until_violated<S: Send>(
-    parts: &[usize],
-    threads: usize,
-    search: impl Fn(usize) -> (PartResult<S>, u64) + Sync,
-) -> Vec<(usize, PartResult<S>, u64)> {
+/// Calls `is_violated` with each number below `count`, on several threads. Numbers after a violated one may be skipped.
+fn run_until_violated(count: usize, threads: usize, is_violated: &(dyn Fn(usize) -> bool + Sync)) {
     let next = AtomicUsize::new(0);
     let work = || {
-        let mut results = Vec::new();
-        while let Some(&at) = parts.get(next.fetch_add(1, Ordering::Relaxed)) {
-            let (result, spent) = search(at);
-            if let PartResult::DeadEnd { .. } = result {
-                next.store(parts.len(), Ordering::Relaxed);
+        loop {
+            let number = next.fetch_add(1, Ordering::Relaxed);
+            if number >= count {
+                break;
             }
-            results.push((at, result, spent));
+            if is_violated(number) {
+                next.store(count, Ordering::Relaxed);
+            }
         }
-        results
     };
-    let mut results = std::thread::scope(|scope| {
+    std::thread::scope(|scope| {
         let others: Vec<_> = (1..threads).map(|_| scope.spawn(work)).collect();
-        let mut results = work();
+        work();
         for other in others {
-            results.extend(
-                other
-                    .join()
-                    .unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
-            );
+            other
+                .join()
+                .unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         }
-        results
     });
-    results.sort_by_key(|(at, ..)| *at);
-    results
 }
 
 fn search_part<M: Model>(
     model: &M,
     history: &[Operation<M::Op>],
     part: &[usize],
-    round: u32,
+    guess: Guess,
     allowance: &mut Allowance,
 ) -> PartResult<M::State> {
     if part.len() * BYTES_PER_OPERATION > allowance.bytes_max {
@@ -136,17 +143,20 @@ fn search_part<M: Model>(
             why: Exhausted::Bytes,
         };
     }
-    let plan = Plan::new(model, model.initial(), history, part);
+    let (mut plan, mut transitions) = prepare(model, model.initial(), history, part);
+    plan.guess = guess;
     let index = |number: u32| plan.index[number as usize];
     let indexes = |numbers: Vec<u32>| numbers.into_iter().map(index).collect();
-    match search(&plan, round, allowance) {
-        SearchResult::Order(order) => PartResult::Order(indexes(order)),
+    let budget = allowance.left;
+    match search(&plan, &mut transitions, allowance) {
+        SearchResult::Order(path) => PartResult::Order(indexes(unfold(&plan, &transitions, &path))),
         SearchResult::DeadEnd(dead_end) => {
             let survivors = dead_end.survivors.into_iter();
             PartResult::DeadEnd {
                 operation: index(dead_end.number),
+                work: budget - allowance.left,
                 survivors: survivors
-                    .map(|(state, pending)| (state, indexes(pending)))
+                    .map(|(state, pending)| (transitions.state(state).clone(), indexes(pending)))
                     .collect(),
             }
         }

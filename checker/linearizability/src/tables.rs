@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash, Hasher};
 
 use super::Model;
-use super::budget::{ALLOCATION_BYTES, table_bytes, vec_bytes};
+use super::budget::{table_bytes, vec_bytes};
 
 /// A fast multiplicative hash. Tables compare whole keys, so a collision only costs time.
 #[derive(Clone, Copy, Default)]
@@ -70,7 +70,7 @@ impl<S: Eq + Hash> States<S> {
         }
     }
 
-    pub(super) fn intern(&mut self, state: S, bytes: impl Fn(&S) -> usize) -> u32 {
+    pub(super) fn intern(&mut self, state: S, model: &impl Model<State = S>) -> u32 {
         let hash = BuildFastHasher.hash_one(&state);
         let head = self.heads.get(&hash).copied().unwrap_or(NONE);
         let mut at = head;
@@ -81,7 +81,7 @@ impl<S: Eq + Hash> States<S> {
             at = self.next[at as usize];
         }
         let number = self.all.len() as u32;
-        self.heap_bytes += bytes(&state).saturating_sub(size_of::<S>());
+        self.heap_bytes += model.bytes(&state).saturating_sub(size_of::<S>());
         self.all.push(state);
         self.next.push(head);
         self.heads.insert(hash, number);
@@ -108,15 +108,10 @@ impl<S: Eq + Hash> States<S> {
 
 impl<S: Eq + Hash> States<S> {
     /// Keeps only the states that `named` refers to, and updates those indexes.
-    pub(super) fn retain<'n, M: Model<State = S>>(
-        &mut self,
-        named: impl Iterator<Item = &'n mut u32>,
-        model: &M,
-    ) {
-        let mut named: Vec<_> = named.collect();
+    pub(super) fn retain(&mut self, named: &mut [u32], model: &impl Model<State = S>) {
         let mut renamed = vec![NONE; self.all.len()];
-        for number in &named {
-            renamed[**number as usize] = 0;
+        for number in &*named {
+            renamed[*number as usize] = 0;
         }
         let mut kept = 0;
         for (number, renamed) in renamed.iter_mut().enumerate() {
@@ -126,8 +121,8 @@ impl<S: Eq + Hash> States<S> {
                 kept += 1;
             }
         }
-        for number in &mut named {
-            **number = renamed[**number as usize];
+        for number in named {
+            *number = renamed[*number as usize];
         }
         self.all.truncate(kept);
         self.next.clear();
@@ -144,25 +139,52 @@ impl<S: Eq + Hash> States<S> {
 /// Interned lists that say how many operations with unknown results a search state has applied. Identical operations
 /// form a class, and each list entry is (class, count).
 pub(super) struct UsedCounts {
-    all: Vec<Box<[(u32, u32)]>>,
-    numbers: HashMap<Box<[(u32, u32)]>, u32, BuildFastHasher>,
-    heap_bytes: usize,
+    /// The entries of all lists, each sorted by class.
+    entries: Vec<(u32, u32)>,
+    lists: Vec<UsedList>,
+    heads: HashMap<u64, u32, BuildFastHasher>,
+}
+
+#[derive(Clone, Copy)]
+struct UsedList {
+    start: usize,
+    len: u32,
+    /// The sum of the counts.
+    total: u32,
+    /// The sum of a hash for each applied operation, which is the same in whatever order they were added.
+    hash: u64,
+    /// The index of the next list with the same hash.
+    next: u32,
 }
 
 impl UsedCounts {
     /// Creates the table, in which index 0 is the empty list.
     pub(super) fn new() -> Self {
-        let mut numbers = HashMap::default();
-        numbers.insert(Box::default(), 0);
+        let empty = UsedList {
+            start: 0,
+            len: 0,
+            total: 0,
+            hash: 0,
+            next: NONE,
+        };
         Self {
-            all: vec![Box::default()],
-            numbers,
-            heap_bytes: 0,
+            entries: Vec::new(),
+            lists: vec![empty],
+            heads: HashMap::default(),
         }
     }
 
+    fn get(&self, used: u32) -> &[(u32, u32)] {
+        let list = &self.lists[used as usize];
+        &self.entries[list.start..][..list.len as usize]
+    }
+
+    pub(super) fn total(&self, used: u32) -> u32 {
+        self.lists[used as usize].total
+    }
+
     pub(super) fn count(&self, used: u32, class: u32) -> u32 {
-        let list = &self.all[used as usize];
+        let list = self.get(used);
         match list.binary_search_by_key(&class, |entry| entry.0) {
             Ok(at) => list[at].1,
             Err(_) => 0,
@@ -170,39 +192,58 @@ impl UsedCounts {
     }
 
     pub(super) fn plus_one(&mut self, used: u32, class: u32) -> u32 {
-        let mut list = self.all[used as usize].to_vec();
-        match list.binary_search_by_key(&class, |entry| entry.0) {
-            Ok(at) => list[at].1 += 1,
-            Err(at) => list.insert(at, (class, 1)),
+        let old = self.lists[used as usize];
+        let start = self.entries.len();
+        self.entries
+            .extend_from_within(old.start..old.start + old.len as usize);
+        let at = start + self.entries[start..].partition_point(|entry| entry.0 < class);
+        if self.entries.get(at).is_none_or(|entry| entry.0 != class) {
+            self.entries.insert(at, (class, 0));
         }
-        let list = list.into_boxed_slice();
-        if let Some(&number) = self.numbers.get(&list) {
-            return number;
+        self.entries[at].1 += 1;
+        let hash = old
+            .hash
+            .wrapping_add(BuildFastHasher.hash_one(self.entries[at]));
+        let head = self.heads.get(&hash).copied().unwrap_or(NONE);
+        let mut candidate = head;
+        while candidate != NONE {
+            if *self.get(candidate) == self.entries[start..] {
+                self.entries.truncate(start);
+                return candidate;
+            }
+            candidate = self.lists[candidate as usize].next;
         }
-        let number = self.all.len() as u32;
-        self.heap_bytes += 2 * (size_of_val(&*list) + ALLOCATION_BYTES);
-        self.all.push(list.clone());
-        self.numbers.insert(list, number);
+        let number = self.lists.len() as u32;
+        self.heads.insert(hash, number);
+        self.lists.push(UsedList {
+            start,
+            len: (self.entries.len() - start) as u32,
+            total: old.total + 1,
+            hash,
+            next: head,
+        });
         number
     }
 
     /// Whether count list `a` has, for every group of identical unknown-result operations, no higher count than list
     /// `b`.
     pub(super) fn is_within(&self, a: u32, b: u32) -> bool {
-        if a == b || a == 0 {
-            return true;
+        if a == b || self.total(a) >= self.total(b) {
+            return a == b;
         }
-        let (a, b) = (&self.all[a as usize], &self.all[b as usize]);
-        let mut rest = b.iter();
-        a.len() <= b.len()
-            && a.iter()
-                .all(|&(class, count)| rest.any(|&(c, n)| c == class && count <= n))
+        // Lists tend to differ in their latest classes.
+        let mut rest = self.get(b).iter().rev();
+        self.get(a).iter().rev().all(|&(class, count)| {
+            let found = rest.find(|entry| entry.0 <= class);
+            found.is_some_and(|entry| entry.0 == class && count <= entry.1)
+        })
     }
 
     pub(super) fn bytes(&self) -> usize {
-        let (len, capacity) = (self.numbers.len(), self.numbers.capacity());
-        let numbers = table_bytes::<(Box<[(u32, u32)]>, u32)>(len, capacity);
-        self.heap_bytes + vec_bytes(&self.all) + numbers
+        let heads = table_bytes::<(u64, u32)>(self.heads.len(), self.heads.capacity());
+        // A list has many entries, so they may be about to double at any time.
+        let entries = 2 * self.entries.capacity() * size_of::<(u32, u32)>();
+        entries + vec_bytes(&self.lists) + heads
     }
 }
 
@@ -226,6 +267,11 @@ impl Trace {
     pub(super) fn push(&mut self, placed: TraceNode) -> u32 {
         self.all.push(placed);
         self.all.len() as u32 - 1
+    }
+
+    /// Removes the latest step, to which nothing may refer.
+    pub(super) fn pop(&mut self) {
+        self.all.pop();
     }
 
     pub(super) fn len(&self) -> usize {

@@ -3,13 +3,13 @@
 use super::methods::{Decision, Refutation};
 use super::parts::decide_or_refute;
 use super::prefix::Prefix;
-use super::shrink::{CoreOperation, Start, shrink};
+use super::shrink::{Core, CoreOperation, Start, shrink_dead_end, shrink_refutation};
 use super::{Model, Operation, Options, StartingAt};
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Witness<State, Op> {
-    /// The history index of the operation that no order can include; everything that returned before it can
-    /// be ordered. After a depth-first search, this is the operation that ends the longest order.
+    /// The history index of the operation that no order can include. Its result is part of the
+    /// [counterexample](Self::core). Everything that returned before it can be ordered, unless that depends on its result.
     pub operation: usize,
     /// The first few states that are reachable just before that operation. Empty if the violation was found without a
     /// search, and a short one finds no order up to it.
@@ -101,14 +101,13 @@ impl Refutation {
 }
 
 impl<State: Clone, Op: Clone> Witness<State, Op> {
-    pub(super) fn new<M: Model<State = State, Op = Op>>(
+    fn new<M: Model<State = State, Op = Op>>(
         model: &M,
         history: &[Operation<Op>],
         part: &[usize],
         operation: usize,
         survivors: Vec<(State, Vec<usize>)>,
-        refutation: Option<&Refutation>,
-        options: &Options,
+        core: Core<State, Op>,
     ) -> Self {
         let studied: Vec<_> = part.iter().map(|&i| &history[i]).collect();
         let studied = model.study(&model.initial(), &studied);
@@ -126,7 +125,6 @@ impl<State: Clone, Op: Clone> Witness<State, Op> {
                 Survivor { state, pending }
             })
             .collect();
-        let core = shrink(model, history, part, operation, refutation, options);
         Self {
             operation,
             survivors,
@@ -134,6 +132,25 @@ impl<State: Clone, Op: Clone> Witness<State, Op> {
             starts: core.starts,
             is_minimal: core.is_minimal,
         }
+    }
+
+    /// `work` is the number of search states that it took to reach the dead end at `operation`.
+    pub(super) fn of_dead_end<M: Model<State = State, Op = Op>>(
+        model: &M,
+        history: &[Operation<Op>],
+        part: &[usize],
+        mut operation: usize,
+        mut survivors: Vec<(State, Vec<usize>)>,
+        work: u64,
+        options: &Options,
+    ) -> Self {
+        let core = shrink_dead_end(model, history, part, operation, work, options);
+        if !core.has_result_of(operation) {
+            // The search was stuck because of a result that only came later, and shrinking has kept that one.
+            operation = core.last_result().unwrap_or(operation);
+            survivors = find_survivor(model, history, part, operation, options);
+        }
+        Self::new(model, history, part, operation, survivors, core)
     }
 
     pub(super) fn of_refutation<M: Model<State = State, Op = Op>>(
@@ -144,29 +161,9 @@ impl<State: Clone, Op: Clone> Witness<State, Op> {
         options: &Options,
     ) -> (Self, Refutation) {
         let (refutation, operation) = refutation.earliest(model, history, part);
-        let time = history[operation].ret.unwrap_or(u64::MAX);
-        let prefix = Prefix::before(model, history, part.iter().copied(), time);
-        let brief = Options {
-            configurations_max: options.core_max.min(SURVIVOR_BUDGET),
-            ..*options
-        };
-        let survivor = prefix.order(model, &brief).map(|order| {
-            let mut state = model.initial();
-            for at in order {
-                model.apply(&mut state, &prefix.operations[at].op);
-            }
-            (state, vec![operation])
-        });
-        let survivors = survivor.into_iter().collect();
-        let witness = Self::new(
-            model,
-            history,
-            part,
-            operation,
-            survivors,
-            Some(&refutation),
-            options,
-        );
+        let survivors = find_survivor(model, history, part, operation, options);
+        let core = shrink_refutation(model, history, part, operation, &refutation, options);
+        let witness = Self::new(model, history, part, operation, survivors, core);
         (witness, refutation)
     }
 
@@ -185,4 +182,28 @@ impl<State: Clone, Op: Clone> Witness<State, Op> {
         };
         self.starts.iter().map(history).collect()
     }
+}
+
+/// A state just before an operation returns, if a short search finds an order up to there.
+fn find_survivor<M: Model>(
+    model: &M,
+    history: &[Operation<M::Op>],
+    part: &[usize],
+    operation: usize,
+    options: &Options,
+) -> Vec<(M::State, Vec<usize>)> {
+    let time = history[operation].ret.unwrap_or(u64::MAX);
+    let prefix = Prefix::before(model, history, part.iter().copied(), time);
+    let brief = Options {
+        configurations_max: options.core_max.min(SURVIVOR_BUDGET),
+        ..*options
+    };
+    let survivor = prefix.order(model, &brief).map(|order| {
+        let mut state = model.initial();
+        for at in order {
+            model.apply(&mut state, &prefix.operations[at].op);
+        }
+        (state, vec![operation])
+    });
+    survivor.into_iter().collect()
 }

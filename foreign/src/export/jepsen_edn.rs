@@ -231,12 +231,14 @@ fn set(op: &SetOp, atom: &dyn Fn(i64) -> Atom) -> JepsenOp {
         SetOp::Contains(element, _) => JepsenOp::same("contains", atom(*element).to_string(), "ok"),
         SetOp::Read(all) => {
             let all: Vec<_> = all.iter().map(|e| atom(*e).to_string()).collect();
-            JepsenOp::new(
-                "read",
-                "nil".to_owned(),
-                format!("#{{{}}}", all.join(" ")),
-                "ok",
-            )
+            // An EDN set cannot have a duplicate.
+            let has_duplicate = all.iter().collect::<HashSet<_>>().len() < all.len();
+            let value = if has_duplicate {
+                format!("[{}]", all.join(" "))
+            } else {
+                format!("#{{{}}}", all.join(" "))
+            };
+            JepsenOp::new("read", "nil".to_owned(), value, "ok")
         }
     }
 }

@@ -110,6 +110,8 @@ impl fmt::Display for Atom {
 pub struct Values {
     atoms: Vec<Atom>,
     numbers: HashMap<Atom, i64>,
+    /// For a value that a read of a set returned twice, the number of its second copy.
+    second_copies: HashMap<i64, i64>,
 }
 
 /// The smallest integer that represents itself. The 2^32 below it are reserved for non-integer values.
@@ -131,10 +133,29 @@ impl Values {
         if let Some(number) = self.numbers.get(&atom) {
             return *number;
         }
-        let number = i64::MIN.saturating_add_unsigned(self.atoms.len() as u64);
-        self.atoms.push(atom.clone());
+        let number = self.push(atom.clone());
         self.numbers.insert(atom, number);
         number
+    }
+
+    fn push(&mut self, atom: Atom) -> i64 {
+        let number = i64::MIN.saturating_add_unsigned(self.atoms.len() as u64);
+        self.atoms.push(atom);
+        number
+    }
+
+    /// Another number that prints as the same value. No operation can write it, so a read that has it is a violation.
+    pub(super) fn second_copy(&mut self, number: i64) -> i64 {
+        if let Some(copy) = self.second_copies.get(&number) {
+            return *copy;
+        }
+        let copy = self.push(self.atom(number));
+        self.second_copies.insert(number, copy);
+        copy
+    }
+
+    pub(super) fn is_second_copy(&self, number: i64) -> bool {
+        self.second_copies.values().any(|copy| *copy == number)
     }
 
     pub fn atom(&self, number: i64) -> Atom {

@@ -1,5 +1,6 @@
 //! Imports Jepsen's histories in each of their formats.
 
+use std::collections::BTreeSet;
 use std::io::BufRead;
 
 use super::builder::{Builder, Completion};
@@ -328,8 +329,14 @@ impl FromJepsen for SetOp {
                         return Err(event.place.error(what));
                     }
                 };
-                let elements = elements.iter().map(|e| values.number(e, event.place));
-                Completion::Known(Self::Read(elements.collect::<Result<_, _>>()?))
+                let mut read = BTreeSet::new();
+                for element in elements {
+                    let number = values.number(element, event.place)?;
+                    if !read.insert(number) {
+                        read.insert(values.second_copy(number));
+                    }
+                }
+                Completion::Known(Self::Read(read))
             }
             _ => Completion::Nothing,
         })

@@ -12,9 +12,17 @@ use super::counted::peak;
 use super::lean::{Op, Revisions, history};
 use super::searched::Searched;
 
-/// 32 concurrent clients, and hundreds of unknown-result puts that could fill the unclaimed revisions.
+/// 32 concurrent clients, and hundreds of unknown-result puts that could fill the unclaimed revisions. The last
+/// get is impossible, so the search must rule out every order.
 fn unknown_puts() -> Vec<Operation<Op>> {
-    history(10_000, 32, true)
+    let mut puts = history(10_000, 32, true);
+    let end = puts.iter().filter_map(|put| put.ret).max().unwrap();
+    puts.push(Operation::completed(
+        Op::Get(0, u64::MAX, 0, u64::MAX),
+        end,
+        end,
+    ));
+    puts
 }
 
 /// Enqueues whose order is never observed, so that states are large.
@@ -35,7 +43,7 @@ fn reached<S, O>(verdict: Verdict<S, O>, reason: &str) -> usize {
             reached
         }
         Verdict::Holds { .. } => panic!("it held within the budget"),
-        Verdict::Violated { .. } => panic!("a legal history"),
+        Verdict::Violated { .. } => panic!("it was violated within the budget"),
     }
 }
 
@@ -44,7 +52,7 @@ fn memory_budget_is_respected() {
     let puts = unknown_puts();
     for frontier_max in [1, 1 << 8, usize::MAX] {
         let mut before = 0;
-        for bytes_max in [1_200_000, 2_000_000, 5_000_000] {
+        for bytes_max in [1_500_000, 2_000_000, 5_000_000] {
             if frontier_max == usize::MAX && bytes_max > 2_000_000 {
                 continue;
             }

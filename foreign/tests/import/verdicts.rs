@@ -333,3 +333,18 @@ fn list_append_anomalies_cite_the_lines_of_the_file() {
         "{reported}"
     );
 }
+
+#[test]
+fn a_read_of_a_set_with_a_duplicate_is_a_violation() {
+    let text = "
+{:process 0, :type :invoke, :f :add, :value 1}
+{:process 0, :type :ok, :f :add, :value 1}
+{:process 0, :type :invoke, :f :read, :value nil}
+{:process 0, :type :ok, :f :read, :value [1 1]}
+";
+    assert_eq!(edn(text), Verdict::Violated);
+    assert_eq!(edn(&text.replace("[1 1]", "[1]")), Verdict::Holds);
+    let history = read_bytes(text.as_bytes(), Format::JepsenEdn).expect("a history");
+    let report = format!("{:?}", judged(&history).report);
+    assert!(report.contains("The value 1 was duplicated"), "{report}");
+}

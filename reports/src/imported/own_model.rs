@@ -6,7 +6,7 @@ use std::fmt::{self, Debug, Write as _};
 use std::io;
 use std::path::Path;
 
-use checker::generic::{self, Model, Operation, Witness};
+use checker::generic::{self, Annotation, Model, Operation, Witness};
 use checker::verdict::{CheckReport, Exit, Finding, Guarantee, Verdict};
 
 use super::order::Replay;
@@ -61,6 +61,45 @@ pub fn write_history_page<M: Model>(
     history: &[Operation<M::Op>],
     verdict: &generic::Verdict<M::State, M::Op>,
 ) -> io::Result<()> {
+    write_page(path.as_ref(), model, history, list(history), verdict)
+}
+
+/// Like [`write_history_page`], with a lane for each client and your own description of each operation. `annotations`
+/// has an element for each operation of `history`, in the same order.
+///
+/// # Errors
+///
+/// Also fails if the number of annotations is wrong.
+pub fn write_annotated_history_page<M: Model>(
+    path: impl AsRef<Path>,
+    model: &M,
+    history: &[Operation<M::Op>],
+    annotations: &[Annotation],
+    verdict: &generic::Verdict<M::State, M::Op>,
+) -> io::Result<()> {
+    if annotations.len() != history.len() {
+        let message = format!(
+            "there are {} annotations for {} operations: pass one for each",
+            annotations.len(),
+            history.len()
+        );
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
+    }
+    let mut operations = list(history);
+    for (operation, annotation) in operations.iter_mut().zip(annotations) {
+        operation.process = annotation.client as u64;
+        operation.text = debug(&format_args!("{}", annotation.description), DEBUG_BYTES);
+    }
+    write_page(path.as_ref(), model, history, operations, verdict)
+}
+
+fn write_page<M: Model>(
+    path: &Path,
+    model: &M,
+    history: &[Operation<M::Op>],
+    mut operations: Vec<super::Operation>,
+    verdict: &generic::Verdict<M::State, M::Op>,
+) -> io::Result<()> {
     let (named, impossible) = match verdict {
         generic::Verdict::Holds { order } => (order.clone(), None),
         generic::Verdict::Violated { witness } => (cited(witness), Some(witness.operation)),
@@ -72,7 +111,6 @@ pub fn write_history_page<M: Model>(
         );
         return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
     }
-    let mut operations = list(history);
     let parts = model.partition(history);
     let mut part_of = vec![0; history.len()];
     if parts.len() > 1 {
@@ -115,6 +153,46 @@ fn cited<State, Op>(witness: &Witness<State, Op>) -> Vec<usize> {
         .map(|core| core.index)
         .filter(|index| *index != witness.operation);
     others.chain([witness.operation]).collect()
+}
+
+/// The rest of the counterexample: the states in which it starts, and the operations that need not have taken effect.
+fn describe_context<State: Debug, Op>(
+    witness: &Witness<State, Op>,
+    operations: &[super::Operation],
+) -> Vec<String> {
+    let describe =
+        |index: usize| format!("{} ({})", operations[index].text, operations[index].lines);
+    let mut lines = Vec::new();
+    for start in &witness.starts {
+        let mut line = format!(
+            "The counterexample can start in the state {}",
+            debug(&start.state, DEBUG_BYTES)
+        );
+        let done: Vec<_> = start.done.iter().map(|index| describe(*index)).collect();
+        if !done.is_empty() {
+            line += &format!(", after {}", done.join(" and "));
+        }
+        lines.push(line + ".");
+    }
+    let optional = witness
+        .core
+        .iter()
+        .filter(|core| core.operation.ret.is_none());
+    let optional: Vec<_> = optional.map(|core| core.index).collect();
+    if !optional.is_empty() {
+        lines
+            .push("Each of these may take effect at any time after its call, or never:".to_owned());
+    }
+    let omitted = optional.len().saturating_sub(generic::RESULTS_MAX);
+    if omitted > 0 {
+        lines.push(format!("  ({omitted} earlier)"));
+    }
+    lines.extend(
+        optional[omitted..]
+            .iter()
+            .map(|index| format!("  {}", describe(*index))),
+    );
+    lines
 }
 
 /// Lists the operations, each in the first lane that is free at its call. Times become ranks. At equal times, calls come
@@ -178,7 +256,7 @@ fn to_page<M: Model>(
         generic::Verdict::Violated { witness } => {
             let super::Operation { text, lines, .. } = &operations[witness.operation];
             let title = format!("no order of the operations explains {text} ({lines})");
-            let mut finding = Finding::new(title.clone(), Vec::new());
+            let mut finding = Finding::new(title.clone(), describe_context(witness, &operations));
             finding.operations = cited(witness)
                 .into_iter()
                 .map(|index| index as u64)

@@ -19,6 +19,19 @@ pub(crate) enum Workload {
     Set,
     /// Adds, and only a final read.
     SetFinal,
+    Own(OwnModel),
+}
+
+/// The models of [`crate::own`].
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum OwnModel {
+    Cas,
+    Versioned,
+    Counter,
+    Log,
+    Bank,
+    Transactions,
+    Maybe,
 }
 
 /// Where a response is falsified. If values repeat, another order may still explain it.
@@ -67,6 +80,7 @@ impl Case {
             Workload::Queue => "queue",
             Workload::Set => "set",
             Workload::SetFinal => "set-final",
+            Workload::Own(model) => &format!("own-{model:?}").to_lowercase(),
         };
         let anomaly = match self.anomaly {
             Anomaly::None => "none",
@@ -120,6 +134,19 @@ pub(crate) const COMPARED: &[Case] = &[
     Case::new(Workload::SetFinal, 5, 5_000, 2, Anomaly::None),
     Case::new(Workload::SetFinal, 10, 1_000, 2, Anomaly::Late),
 ];
+
+/// Every own model, with each number of clients and share of timeouts, valid and with a stale read.
+pub(crate) fn own() -> Vec<Case> {
+    use OwnModel::{Bank, Cas, Counter, Log, Maybe, Transactions, Versioned};
+    let mut cases = Vec::new();
+    for model in [Cas, Versioned, Counter, Log, Bank, Transactions, Maybe] {
+        for (clients, percent) in [(5, 0), (5, 5), (20, 0), (20, 1), (50, 0), (50, 5)] {
+            let case = |anomaly| Case::new(Workload::Own(model), clients, 2_000, percent, anomaly);
+            cases.extend([Anomaly::None, Anomaly::Late].map(case));
+        }
+    }
+    cases
+}
 
 /// Pairs of histories that differ only in length.
 pub(crate) fn growth() -> [[Case; 2]; 3] {

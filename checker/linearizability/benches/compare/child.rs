@@ -2,10 +2,10 @@
 
 use linearizability::{Model, Operation, Options, Verdict, check, models};
 
-use crate::cases::{Case, Workload};
+use crate::cases::{Case, OwnModel, Workload};
 use crate::generate::{Object, generate};
 use crate::measure::{Outcome, report};
-use crate::{Checker, objects, peers};
+use crate::{Checker, objects, own, peers};
 
 pub(crate) struct Job {
     pub(crate) checker: Checker,
@@ -45,7 +45,20 @@ impl Job {
                 };
                 self.measure(object, models::Set::default(), peers::BitSet);
             }
+            Workload::Own(OwnModel::Cas) => self.measure_own(own::Cas),
+            Workload::Own(OwnModel::Versioned) => self.measure_own(own::Versioned),
+            Workload::Own(OwnModel::Counter) => self.measure_own(own::Counter),
+            Workload::Own(OwnModel::Log) => self.measure_own(own::Log),
+            Workload::Own(OwnModel::Bank) => self.measure_own(own::Bank),
+            Workload::Own(OwnModel::Transactions) => self.measure_own(own::Transactions),
+            Workload::Own(OwnModel::Maybe) => self.measure_own(own::Maybe),
         }
+    }
+
+    fn measure_own<M: own::Simulated>(&self, model: M) {
+        let history = own::generate(&model, &self.case, self.seed);
+        let processes: Vec<_> = (0..history.len()).collect();
+        self.measure_history(history, &processes, model.clone(), model);
     }
 
     fn measure<M, P>(&self, object: impl Object<Op = M::Op>, model: M, peer_model: P)
@@ -56,6 +69,19 @@ impl Job {
         let records = generate(&model, object, &self.case, self.seed);
         let processes: Vec<_> = records.iter().map(|record| record.process).collect();
         let history: Vec<_> = records.into_iter().map(|record| record.operation).collect();
+        self.measure_history(history, &processes, model, peer_model);
+    }
+
+    fn measure_history<M, P>(
+        &self,
+        history: Vec<Operation<M::Op>>,
+        processes: &[usize],
+        model: M,
+        peer_model: P,
+    ) where
+        M: Model,
+        P: Model<Op: From<M::Op>> + Default,
+    {
         match self.checker {
             Checker::Gauntlet => report(self.seconds_max, || {
                 match check(&model, &history, &Options::default()) {
@@ -73,11 +99,9 @@ impl Job {
             }
             #[cfg(not(feature = "bench-porcupine"))]
             Checker::Porcupine => unreachable!("it is selected only with its feature"),
-            Checker::Stateright => self.measure_peer(peers::stateright(
-                &peer_model,
-                &convert(history),
-                &processes,
-            )),
+            Checker::Stateright => {
+                self.measure_peer(peers::stateright(&peer_model, &convert(history), processes))
+            }
         }
     }
 

@@ -147,7 +147,7 @@ fn is_in_burst(case: &Case, index: usize) -> bool {
     (index % period).abs_diff(period / 2) * 100 < case.timeout_percent * period
 }
 
-fn exponential(rng: &mut ChaCha8Rng, mean: u64) -> u64 {
+pub(crate) fn exponential(rng: &mut ChaCha8Rng, mean: u64) -> u64 {
     (-(1.0 - rng.random::<f64>()).ln() * mean as f64) as u64
 }
 

@@ -2,7 +2,7 @@
 //!
 //! `cargo bench -p gauntlet-linearizability --features bench-porcupine -- [FILTER]`
 //!
-//! A filter is a part of a row's name, such as `compare`, `growth` or `queue/5`. `BENCH_SEED` selects the histories (1),
+//! A filter is a part of a row's name, such as `compare`, `own`, `growth` or `queue/5`. `BENCH_SEED` selects the histories (1),
 //! `BENCH_SECONDS` limits each compared check's processor time (2), and `BENCH_ALONE=true` omits the other checkers.
 
 mod cases;
@@ -10,6 +10,7 @@ mod child;
 mod generate;
 mod measure;
 mod objects;
+mod own;
 mod peers;
 
 use std::env;
@@ -19,7 +20,7 @@ use cases::{Anomaly, Case};
 use measure::{Measurement, Outcome, in_child};
 
 /// Shorter times of `porcupine-rs` are left out of the ratios.
-const RATIO_SECONDS_MIN: f64 = 0.1;
+const RATIO_SECONDS_MIN: f64 = 0.01;
 const GROWTH_SECONDS_MAX: f64 = 20.0;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -62,6 +63,7 @@ fn main() {
         let mut cases = cases::COMPARED
             .iter()
             .copied()
+            .chain(cases::own())
             .chain(cases::growth().concat());
         let job = child::Job {
             checker: checkers
@@ -89,10 +91,12 @@ fn main() {
         .map_or("", String::as_str);
     let mut compared = cases::COMPARED.to_vec();
     compared.retain(|case| format!("compare/{}", case.name()).contains(filter));
+    let mut own = cases::own();
+    own.retain(|case| case.name().contains(filter));
     let mut pairs = cases::growth().to_vec();
     pairs.retain(|[small, _]| format!("growth/{}", small.name()).contains(filter));
     assert!(
-        compared.len() + pairs.len() > 0,
+        compared.len() + own.len() + pairs.len() > 0,
         "no row's name contains {filter:?}"
     );
 
@@ -100,13 +104,17 @@ fn main() {
     if !compared.is_empty() {
         compare(&checkers, &compared);
     }
+    if !own.is_empty() {
+        checkers.retain(|checker| *checker != Checker::Stateright);
+        compare(&checkers, &own);
+    }
     pairs.into_iter().for_each(measure_growth);
 }
 
 /// gauntlet is the first of the checkers.
 fn compare(checkers: &[Checker], cases: &[Case]) {
     let seconds_max = setting("BENCH_SECONDS", 2.0);
-    print!("\n{:38}", "");
+    print!("\n{:44}", "");
     for checker in checkers {
         print!("{:>24}", checker.name());
     }
@@ -120,8 +128,8 @@ fn compare(checkers: &[Checker], cases: &[Case]) {
             .collect();
         let cells: String = row.iter().map(Measurement::to_string).collect();
         match row[0].outcome {
-            Outcome::Violated => println!("compare/{name:30}{cells}  {}", row[0].results),
-            _ => println!("compare/{name:30}{cells}"),
+            Outcome::Violated => println!("compare/{name:36}{cells}  {}", row[0].results),
+            _ => println!("compare/{name:36}{cells}"),
         }
         if row.iter().any(|cell| cell.outcome == Outcome::Violated) {
             assert!(
@@ -155,7 +163,8 @@ fn summarize(checkers: &[Checker], rows: &[Vec<Measurement>]) {
     };
     let slow = rows
         .iter()
-        .filter(|row| row[porcupine].seconds > RATIO_SECONDS_MIN);
+        .filter(|row| row[porcupine].seconds > RATIO_SECONDS_MIN)
+        .filter(|row| row.iter().any(Measurement::is_decided));
     // Giving up early is not a speedup.
     let ratio = |row: &Vec<Measurement>| {
         if row[0].is_decided() {
@@ -165,7 +174,7 @@ fn summarize(checkers: &[Checker], rows: &[Vec<Measurement>]) {
         }
     };
     println!(
-        "speedup where porcupine-rs needs over {RATIO_SECONDS_MIN} s (0 if gauntlet does not decide):"
+        "speedup where porcupine-rs needs over {RATIO_SECONDS_MIN} s (0 if only another decides):"
     );
     print_ratios(
         "counting its time up to a limit",

@@ -5,7 +5,7 @@ use checker::verdict::Finding;
 
 use super::objects::object_name;
 use super::words::Describe;
-use crate::generic::{RESULTS_MAX, Refutation, Start, Survivor, Witness};
+use crate::generic::{RESULTS_MAX, Refutation, Start, Subject, Survivor, Witness};
 use crate::import::Objects;
 
 const STATES_MAX: usize = 4;
@@ -16,7 +16,10 @@ pub(super) fn describe_violation<M: Describe>(
     witness: &Witness<M::State, M::Op>,
     refutation: Option<&Refutation>,
 ) -> Finding {
-    let writer = Writer::<M> { all };
+    let writer = Writer::<M> {
+        all,
+        failed: witness.operation,
+    };
     let indexes = |has_result: bool| -> Vec<usize> {
         let selected = witness
             .core
@@ -62,7 +65,16 @@ pub(super) fn describe_violation<M: Describe>(
         }
     }
     if let Some(refutation) = refutation {
-        lines.push(refutation.describe(|value| all.values.atom(value).to_string()));
+        let name_of = |value| all.values.atom(value).to_string();
+        lines.push(match refutation.subject {
+            Subject::Value(Some(value)) if all.values.is_second_copy(value) => {
+                format!(
+                    "The value {} was duplicated: one read returned it twice.",
+                    name_of(value)
+                )
+            }
+            _ => refutation.describe(name_of),
+        });
     } else {
         let survivors = witness.survivors.iter().take(STATES_MAX);
         lines.extend(survivors.map(|survivor| writer.survivor(survivor)));
@@ -93,6 +105,8 @@ pub(super) fn describe_violation<M: Describe>(
 
 struct Writer<'a, M: Describe> {
     all: &'a Objects<M::Op>,
+    /// The operation that the headline names.
+    failed: usize,
 }
 
 impl<M: Describe> Writer<'_, M> {
@@ -120,10 +134,13 @@ impl<M: Describe> Writer<'_, M> {
             lines.extend(starts.iter().map(|start| self.start(start)));
         }
         let omitted = cited.len().saturating_sub(RESULTS_MAX);
-        if omitted > 0 {
-            lines.push(format!("  {}, and", count(omitted, "earlier result")));
+        let is_listed = |position: usize| position >= omitted || cited[position] == self.failed;
+        let listed: Vec<_> = (0..cited.len()).filter(|at| is_listed(*at)).collect();
+        if listed.len() < cited.len() {
+            let others = count(cited.len() - listed.len(), "earlier result");
+            lines.push(format!("  {others}, and"));
         }
-        lines.extend(cited[omitted..].iter().map(|index| self.line(*index)));
+        lines.extend(listed.iter().map(|position| self.line(cited[*position])));
         lines
     }
 
