@@ -2,14 +2,26 @@ name: gauntlet
 description: Tests etcd under faults, and fails on regressions against a base build, or on violations that no known bug explains.
 inputs:
   store:
-    description: Stores, one per line. etcd@3.7.4, the path of a binary, or a command (docs/stores.md).
-    required: true
+    description: Stores, one per line. etcd@3.7.4, the path of a binary, or a command (docs/stores.md). Required unless install-only is true.
+    default: ""
   against:
     description: The base build to compare the store with (docs/comparing.md), such as base/bin/etcd or etcd@3.7.4.
     default: ""
   suite:
-    description: smoke, full, explore or nightly.
-    default: smoke
+    description: smoke, full, explore or nightly. By default smoke, unless scenarios, nemesis, workload or args select something else.
+    default: ""
+  scenarios:
+    description: Names, files or patterns of scenarios to run instead of a suite, separated by spaces or lines, such as tests/*.toml.
+    default: ""
+  nemesis:
+    description: Nemeses to run instead of a suite, separated by commas, such as pause,crash-raft (docs/nemeses.md).
+    default: ""
+  workload:
+    description: The workloads for those nemeses, separated by commas. By default all.
+    default: ""
+  install-only:
+    description: If true, only puts gauntlet on the PATH, for later steps such as `gauntlet test`.
+    default: "false"
   args:
     description: Further arguments of `gauntlet ci`, for example --shard 2/4 --strict.
     default: ""
@@ -55,16 +67,21 @@ runs:
         path: ~/.local/share/gauntlet
         key: ${{ steps.build-cache.outputs.cache-primary-key }}
     - id: etcd-cache
+      if: inputs.install-only != 'true'
       uses: actions/cache/restore@v5
       with:
         path: ~/.cache/gauntlet
         key: gauntlet-etcd-${{ runner.os }}-${{ runner.arch }}-${{ steps.hashes.outputs.source }}-${{ steps.hashes.outputs.stores }}
     - id: suite
+      if: inputs.install-only != 'true'
       shell: bash
       env:
         STORE: ${{ inputs.store }}
         AGAINST: ${{ inputs.against }}
         SUITE: ${{ inputs.suite }}
+        SCENARIOS: ${{ inputs.scenarios }}
+        NEMESIS: ${{ inputs.nemesis }}
+        WORKLOAD: ${{ inputs.workload }}
         ARGS: ${{ inputs.args }}
         ARTIFACT: gauntlet-${{ github.job }}-${{ strategy.job-index }}.zip
         OUT: ${{ inputs.out }}
@@ -74,6 +91,12 @@ runs:
           [ -z "$store" ] || stores+=(--store "$store")
         done <<< "$STORE"
         [ -z "$AGAINST" ] || stores+=(--against "$AGAINST")
+        # gauntlet rejects a selection that contradicts itself, such as a suite together with scenarios.
+        selection=()
+        [ -z "$NEMESIS$WORKLOAD" ] || SUITE=${SUITE:-explore}
+        [ -z "$SUITE" ] || selection+=(--suite "$SUITE")
+        [ -z "$NEMESIS" ] || selection+=(--nemesis "${NEMESIS//[[:space:]]/}")
+        [ -z "$WORKLOAD" ] || selection+=(--workload "${WORKLOAD//[[:space:]]/}")
         # Created before root can, so that they belong to the runner's user.
         mkdir -p "$OUT" ~/.cache/gauntlet
         # Simulated disks and network namespaces need root. Without it, their scenarios are reported as skipped.
@@ -85,7 +108,7 @@ runs:
         fi
         # The runner cancels a job by signaling only this process, and gauntlet needs the signal to save its results.
         # shellcheck disable=SC2086
-        exec "${as_root[@]}" gauntlet ci --suite "$SUITE" "${stores[@]}" --out "$OUT" --artifact "$ARTIFACT" $ARGS
+        exec "${as_root[@]}" gauntlet ci $SCENARIOS "${selection[@]}" "${stores[@]}" --out "$OUT" --artifact "$ARTIFACT" $ARGS
     - if: always() && steps.suite.outputs.sudo == 'true'
       shell: bash
       env:
@@ -97,7 +120,7 @@ runs:
         path: ~/.cache/gauntlet
         key: ${{ steps.etcd-cache.outputs.cache-primary-key }}
     - id: named
-      if: always()
+      if: always() && inputs.install-only != 'true'
       continue-on-error: true
       uses: actions/upload-artifact@v6
       with:

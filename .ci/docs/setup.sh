@@ -7,6 +7,14 @@ release() {
     gauntlet etcd path "$1"
 }
 
+# Saves each complete scenario of a page as NAME.toml.
+save_scenarios() {
+    awk -F'"' '/^```/ { file = ""; first = ($0 == "```toml"); next }
+        first && /^name = / { file = $2 ".toml" }
+        { first = 0 }
+        file { print > file }' "docs/$1"
+}
+
 # Puts etcdctl or etcdutl on the PATH. Their replace directives rule out `go install`.
 tool() {
     mkdir "$1"

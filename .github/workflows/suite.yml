@@ -1,4 +1,4 @@
-# A reusable workflow: a suite on several machines at once. docs/ci.md shows how to call it.
+# A reusable workflow: a suite on several machines at once. docs/ci-systems.md shows how to call it.
 name: gauntlet
 on:
   workflow_call:
@@ -12,13 +12,25 @@ on:
         type: string
         default: ""
       suite:
-        description: smoke, full, explore or nightly.
+        description: smoke, full, explore or nightly. By default full, unless scenarios, nemesis or workload is set.
         type: string
-        default: full
+        default: ""
+      scenarios:
+        description: Names, files or patterns of scenarios to run instead of a suite.
+        type: string
+        default: ""
+      nemesis:
+        description: Nemeses to run instead of a suite, separated by commas.
+        type: string
+        default: ""
+      workload:
+        description: The workloads for those nemeses, separated by commas.
+        type: string
+        default: ""
       shards:
-        description: The parts of the suite, a machine for each.
+        description: The parts of the suite, a machine for each. By default two, or one if scenarios, nemesis or workload is set.
         type: string
-        default: '["1/2", "2/2"]'
+        default: ""
       args:
         description: Further arguments of `gauntlet ci`.
         type: string
@@ -28,7 +40,7 @@ on:
         type: string
         default: ""
       gauntlet:
-        description: The repository of gauntlet, as OWNER/NAME. The caller's owner has it, if nothing is said.
+        description: The repository of gauntlet, as OWNER/NAME. By default, the repository of this workflow.
         type: string
         default: ""
       ref:
@@ -42,15 +54,20 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        shard: ${{ fromJSON(inputs.shards) }}
+        shard: ${{ fromJSON(inputs.shards || ((inputs.scenarios || inputs.nemesis || inputs.workload) && '["1/1"]' || '["1/2", "2/2"]')) }}
     steps:
-      # The caller's repository, for the files that `args` names. It comes first, because a checkout clears its directory.
+      # The caller's repository, for the files that `scenarios` and `args` name. It comes first, because a checkout clears its directory.
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - id: source
+        env:
+          # actionlint does not know job.workflow_repository, and a runner that lacks it needs the last alternative.
+          REPOSITORY: ${{ inputs.gauntlet || fromJSON(toJSON(job)).workflow_repository || format('{0}/gauntlet', github.repository_owner) }}
+        run: echo "repository=$REPOSITORY" >> "$GITHUB_OUTPUT"
       - uses: actions/checkout@v5
         with:
-          repository: ${{ inputs.gauntlet || format('{0}/gauntlet', github.repository_owner) }}
+          repository: ${{ steps.source.outputs.repository }}
           ref: ${{ inputs.ref }}
           path: .gauntlet
       - if: inputs.binaries != ''
@@ -63,9 +80,12 @@ jobs:
       - uses: ./.gauntlet
         env:
           # An action that is used by path does not know its repository and ref.
-          GAUNTLET_RELEASE_URL: ${{ github.server_url }}/${{ inputs.gauntlet || format('{0}/gauntlet', github.repository_owner) }}/releases/download/${{ inputs.ref }}
+          GAUNTLET_RELEASE_URL: ${{ github.server_url }}/${{ steps.source.outputs.repository }}/releases/download/${{ inputs.ref }}
         with:
           store: ${{ inputs.store }}
           against: ${{ inputs.against }}
-          suite: ${{ inputs.suite }}
+          suite: ${{ inputs.suite || (!inputs.scenarios && !inputs.nemesis && !inputs.workload && 'full' || '') }}
+          scenarios: ${{ inputs.scenarios }}
+          nemesis: ${{ inputs.nemesis }}
+          workload: ${{ inputs.workload }}
           args: --shard ${{ matrix.shard }} ${{ inputs.args }}

@@ -154,9 +154,23 @@ fn the_table_of_contents_lists_every_page() {
 #[test]
 fn documented_scenario_files_can_be_planned() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/kubernetes/paused.toml");
-    let text = fs::read_to_string(&file).unwrap();
-    let scenario = scenarios::Scenario::parse("paused.toml", &text).unwrap();
-    scenarios::plan(&scenario, 1, &scenarios::Overrides::default()).unwrap();
+    let mut texts = vec![fs::read_to_string(&file).unwrap()];
+    for page in ["scenarios", "steps", "faults", "recipes"] {
+        let text = fs::read_to_string(root().join(format!("docs/{page}.md"))).unwrap();
+        let blocks = text
+            .split("```")
+            .filter_map(|block| block.strip_prefix("toml\n"));
+        texts.extend(
+            blocks
+                .filter(|block| block.starts_with("name = "))
+                .map(str::to_owned),
+        );
+    }
+    assert!(texts.len() > 20, "{}", texts.len());
+    for text in texts {
+        let scenario = scenarios::Scenario::parse("example.toml", &text).expect(&text);
+        scenarios::plan(&scenario, 1, &scenarios::Overrides::default()).expect(&text);
+    }
 }
 
 /// The cells of each row of a page's tables.

@@ -10,12 +10,13 @@ use clap::Args;
 use foreign::import::{OF_JEPSEN, of_jepsen};
 use reports::quoted;
 use runner::judging::{self, Sealed, StoredRun};
-use runner::run::SearchStatus;
 use runner::run::archive::{Archive, TruncatedArchive, has_robustness_reports};
 use runner::run::run_dir::if_readable;
+use runner::run::{Interrupted, SearchStatus};
 use runner::run::{measurements, segments};
-use runner::system::console::{errln, out, out_painted, outln};
+use runner::system::console::{causes, errln, out, out_painted, outln};
 use runner::system::usage::usage;
+use triage::original::runs_below;
 use triage::rerun::run_directory;
 
 use super::robustness::{self, Results};
@@ -26,6 +27,7 @@ pub(super) const CHECK_EXAMPLES: &str = "\
 Examples:
   gauntlet check runs/latest
   gauntlet check runs/latest --write     rewrite the verdict, counterexample and report
+  gauntlet check runs                    every run that a job kept
   gauntlet check store/latest            a Jepsen run; store for all
   gauntlet check run.tar.xz              an archive of a run: .zip, .tar, .tar.gz, .tar.xz, .tar.zst
   gauntlet check jepsen.log --timeout 1m --json
@@ -46,6 +48,7 @@ Each may be compressed by gzip, xz or zstd.";
 #[derive(Debug, Args)]
 pub(super) struct CheckArgs {
     /// A run directory, a history file, an output directory of Jepsen or etcd's robustness tests, or an archive of any of these.
+    /// Also the --out directory of a job.
     path: PathBuf,
     /// Write the verdict, the counterexample and the report into the run directory.
     #[arg(long)]
@@ -171,11 +174,54 @@ pub(super) fn check(args: &CheckArgs) -> anyhow::Result<Conclusion> {
         return file::check(&args.path, archive.as_ref(), &args.file, args.json);
     }
     args.file.reject_for_run()?;
-    let dir = match &archive {
-        Some(_) => args.path.clone(),
-        None => run_directory(&args.path)?,
+    if archive.is_none()
+        && let Some(runs) = runs_below(&args.path)?
+    {
+        return check_job(args, &runs);
+    }
+    check_run(args, &args.path, archive.as_ref())
+}
+
+/// Checks the runs that a job kept. It deletes those that pass, so this cannot tell whether the job passed.
+fn check_job(args: &CheckArgs, runs: &[PathBuf]) -> anyhow::Result<Conclusion> {
+    if runs.is_empty() {
+        let name = printable(&args.path.to_string_lossy());
+        errln!(
+            "gauntlet: {name} has no run to check, since a job keeps only those that did not pass; see its index.html"
+        );
+    }
+    let mut worst = Exit::Holds;
+    for run in runs {
+        if !args.json {
+            outln!("{}:", printable(&run.to_string_lossy()));
+        }
+        let exit = match check_run(args, run, None) {
+            Ok(conclusion) => conclusion.exit(),
+            Err(error) if error.is::<Interrupted>() => return Err(error),
+            // One damaged run must not hide the others' violations.
+            Err(error) => {
+                errln!("gauntlet: inconclusive: {}", causes(&error));
+                Exit::Inconclusive
+            }
+        };
+        worst = worst.merge(exit);
+        if !args.json {
+            outln!();
+        }
+    }
+    Ok(Conclusion::new(worst, Coverage::some(runs.len(), "kept run(s)")).json(args.json))
+}
+
+fn check_run(
+    args: &CheckArgs,
+    path: &Path,
+    archive: Option<&Archive>,
+) -> anyhow::Result<Conclusion> {
+    let dir = match archive {
+        Some(_) => path.to_owned(),
+        None => run_directory(path)?,
     };
-    let folder = match &archive {
+    let folder = match archive {
         Some(archive) => Folder::Files(&archive.files),
         None => Folder::Dir(&dir),
     };
@@ -194,6 +240,9 @@ pub(super) fn check(args: &CheckArgs) -> anyhow::Result<Conclusion> {
         };
         let mut object = serde_json::to_value(&judgement)?;
         object["measurements"] = measurements::to_json(&measured);
+        if path != args.path {
+            object["dir"] = path.to_string_lossy().into();
+        }
         outln!("{object}");
         judgement
     } else {
@@ -205,9 +254,9 @@ pub(super) fn check(args: &CheckArgs) -> anyhow::Result<Conclusion> {
         };
         let report = match archive {
             Some(_) => String::new(),
-            None => args.path.join("report.html").display().to_string(),
+            None => path.join("report.html").display().to_string(),
         };
-        let path = args.path.display().to_string();
+        let path = path.display().to_string();
         let again = match judging::read_plan(&dir) {
             Ok(plan) => reports::reproduce_from(&path, &plan),
             Err(_) => format!("gauntlet reproduce {}", quoted(&path)),

@@ -50,6 +50,7 @@ use failpoints::process::ProcessorMeter;
 use hunter::sequence::Sequence;
 use reports::suite::Problem;
 use reports::suite::comparison::{Comparison, Difference};
+use runner::campaign::running::Running;
 use runner::campaign::shard::Shard;
 use runner::campaign::{self, Jobs};
 use runner::cluster::ReachProbe;
@@ -144,7 +145,10 @@ pub fn compare_and_save(
         pacing.borrow_mut().start(is_busy_cluster, now);
         Some(job)
     });
-    let execute = |job: &mut Job| execute(job, &builds);
+    let execute = |job: &mut Job| {
+        let _running = Running::start(job.trial.name());
+        execute(job, &builds)
+    };
     let mut saved = None;
     let end = campaign::run(options.jobs, options.out, jobs, execute, |job, run| {
         let (mut scheduler, trial) = (scheduler.borrow_mut(), job.trial.clone());

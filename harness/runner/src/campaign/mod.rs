@@ -6,6 +6,8 @@ pub mod exit_code;
 pub mod journal;
 pub mod odds;
 pub mod planting;
+#[doc(hidden)]
+pub mod running;
 pub mod selftest;
 pub mod shard;
 pub mod suite;

@@ -16,7 +16,11 @@ fn expand(template: &str, context: &Context) -> String {
     let mut expanded = parts.next().unwrap().to_owned();
     for part in parts {
         let (name, rest) = part.split_once("}}").unwrap();
-        let value = context.get(name.trim());
+        // Only the first alternative of `a || b` is understood, so it must have a value.
+        let value = match name.split_once("||") {
+            Some((first, _)) => context.get(first.trim()).filter(|value| !value.is_empty()),
+            None => context.get(name.trim()),
+        };
         expanded += value.unwrap_or_else(|| panic!("unknown expression: {name}"));
         expanded += rest;
     }
@@ -31,7 +35,10 @@ fn inputs(declared: &Value, with: &Value) -> Context {
     }
     let values = declared.iter().map(|(name, input)| {
         let value = with.get(name).unwrap_or(&input["default"]);
-        (format!("inputs.{name}"), string(value).to_owned())
+        let text = value
+            .as_bool()
+            .map_or_else(|| string(value).to_owned(), |flag| flag.to_string());
+        (format!("inputs.{name}"), text)
     });
     values.collect()
 }
@@ -295,6 +302,60 @@ fn the_action_fails_on_a_violation_and_keeps_its_report() {
     assert_eq!(results(&runner.out())["exit"], 1, "{log}");
 }
 
+/// The inputs of the first documented step of the action that sets this input.
+fn documented_inputs_with(input: &str) -> Value {
+    let steps = parse_yaml(&code_block(RECIPES, "yaml", &format!("    {input}: ")));
+    inputs_of_step(&steps, "OWNER/gauntlet@main")
+}
+
+#[test]
+#[ignore = "needs root, etcd and .ci/recipe-tools"]
+fn the_action_runs_own_scenarios_or_a_nemesis() {
+    let runner = Runner::new(NOBODY, false);
+    let dir = runner.machine.path("workspace/tests/gauntlet");
+    runner.machine.create_dir(&dir);
+    let scenario = "name = 'mine'\ntitle = 'Brief traffic'\ntraffic.time = '500 ms'\n";
+    fs::write(dir.join("mine.toml"), scenario).unwrap();
+    let nemesis = serde_json::json!({"store": "embedded", "nemesis": "compact", "workload": "kv"});
+    for (with, scenario) in [
+        (documented_inputs_with("scenarios"), "mine"),
+        (nemesis, "compact-under-kv"),
+    ] {
+        let (passed, log) = runner.run_action(&with, &runner.machine.path("real/gauntlet"));
+        assert!(passed, "{log}");
+        assert_eq!(cells(&runner.out()), [(scenario.to_owned(), 0)]);
+    }
+}
+
+#[test]
+#[ignore = "needs root, etcd and .ci/recipe-tools"]
+fn the_action_can_only_install() {
+    let runner = Runner::new(NOBODY, false);
+    let gauntlet = runner.machine.quick_gauntlet(&QUICK[..1]);
+    let job = runner.run_steps(&documented_inputs_with("install-only"), &gauntlet);
+    assert!(job.passed && !runner.out().exists(), "{}", job.log);
+    let later_step = serde_json::json!({"run": "gauntlet test --help"});
+    let mut log = String::new();
+    let (succeeded, _) = runner.run_script_step(&later_step, &Context::new(), &mut log);
+    assert!(succeeded, "{log}");
+}
+
+#[test]
+#[ignore = "needs .ci/recipe-tools"]
+fn the_manual_lists_every_input() {
+    let action = parse_yaml(&text(&repository().join("action.yml")));
+    let workflow = parse_yaml(&text(&repository().join(".github/workflows/suite.yml")));
+    let manual = text(&repository().join(RECIPES));
+    for inputs in [
+        &action["inputs"],
+        &workflow["on"]["workflow_call"]["inputs"],
+    ] {
+        for name in inputs.as_object().unwrap().keys() {
+            assert!(manual.contains(&format!("\n| `{name}` |")), "{name}");
+        }
+    }
+}
+
 #[test]
 #[ignore = "needs root, etcd and .ci/recipe-tools"]
 fn the_shards_of_the_reusable_workflow_run_everything_once() {
@@ -303,10 +364,8 @@ fn the_shards_of_the_reusable_workflow_run_everything_once() {
     let declared = &workflow["on"]["workflow_call"]["inputs"];
     let mut context = inputs(declared, &caller["jobs"]["gauntlet"]["with"]);
     let job = &workflow["jobs"]["run"];
-    assert_eq!(
-        job["strategy"]["matrix"]["shard"],
-        "${{ fromJSON(inputs.shards) }}"
-    );
+    let shards = string(&job["strategy"]["matrix"]["shard"]);
+    assert!(shards.starts_with("${{ fromJSON(inputs.shards ||"));
     assert_eq!(job["strategy"]["fail-fast"], false);
     let stores = context["inputs.store"].clone();
     let mut all = Vec::new();

@@ -183,6 +183,7 @@ impl Machine {
         });
         let script = format!(
             r#"args=()
+[[ $1 != ci || " $* " == *" --suite "* || ${{2:-}} != -* ]] || set -- "$@" --suite smoke
 while (($#)); do
     case "$1 ${{2:-}}" in
     "--suite smoke" | "--suite full") args+=({}); shift ;;

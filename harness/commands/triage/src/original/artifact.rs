@@ -373,6 +373,16 @@ fn list_alternatives(runs: &[&Candidate]) -> Vec<String> {
     lines
 }
 
+/// The run directories below `root`, in the order of their paths. `None` if it is a run itself, or has neither runs nor a job's results.
+pub fn runs_below(root: &Path) -> anyhow::Result<Option<Vec<PathBuf>>> {
+    let (mut runs, jobs) = find_dirs(root)?;
+    if is_run(root) || (runs.is_empty() && jobs.is_empty()) {
+        return Ok(None);
+    }
+    runs.sort();
+    Ok(Some(runs.iter().map(|run| root.join(run)).collect()))
+}
+
 /// Finds the run directories, and the directories with a job's results, relative to `root`. Links are not followed.
 fn find_dirs(root: &Path) -> anyhow::Result<(Vec<PathBuf>, BTreeSet<PathBuf>)> {
     let (mut runs, mut jobs) = (Vec::new(), BTreeSet::new());

@@ -31,6 +31,8 @@ use runner::system::usage::usage;
 use scenarios::plan::Plan;
 use tempfile::TempDir;
 
+#[doc(hidden)]
+pub use self::artifact::runs_below;
 use self::artifact::{Artifact, RESULTS};
 use crate::evidence::{Evidence, own_target};
 use crate::replay;

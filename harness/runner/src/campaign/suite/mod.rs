@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use checker::history::words::printable;
 use checker::verdict::{Exit, Guarantee};
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::{ProgressBar, ProgressState, ProgressStyle};
 use reports::suite::{self, Control, Outcome as Rating, Run, Store, Suite};
 use reports::{Story, quoted};
 use scenarios::combination::Combination;
@@ -24,6 +24,7 @@ use scenarios::{Overrides, Scenario, bugs};
 
 use crate::campaign::combinations::Variation;
 use crate::campaign::exit_code::exit_of;
+use crate::campaign::running::{self, Running};
 use crate::campaign::shard::Shard;
 use crate::campaign::upload::Uploader;
 use crate::campaign::{Cell, Jobs, Outcome, PreparedRun, run, tidy, typed_time};
@@ -410,6 +411,7 @@ impl Planned<'_> {
 
 /// Runs one scenario on one store. Every error except an interruption by a signal becomes an outcome.
 fn outcome_of(cell: &Cell<'_>) -> anyhow::Result<Outcome> {
+    let _running = Running::start(&cell.scenario.name);
     let outcome = cell.prepare().and_then(|mut ready| {
         if let Some(time_ms) = cell.overrides.time_ms {
             let time = typed_time(Duration::from_millis(time_ms));
@@ -525,8 +527,12 @@ pub struct ProgressDisplay {
 
 impl Default for ProgressDisplay {
     fn default() -> Self {
+        let running = |_: &ProgressState, out: &mut dyn std::fmt::Write| {
+            let _ = out.write_str(&running::describe());
+        };
+        let style = ProgressStyle::with_template("{spinner} {elapsed}  {msg}\n  {running}");
         Self {
-            bar: spinner(ProgressStyle::with_template("{spinner} {elapsed}  {msg}")),
+            bar: spinner(style.map(|style| style.with_key("running", running))),
             all: 0,
             finished: 0,
             start: Instant::now(),
@@ -547,7 +553,7 @@ impl ProgressDisplay {
         let (finished, all, scenario) = (self.finished, self.all, &cells[index].scenario);
         let store = store(subject).name;
         self.update(format!(
-            "{finished} of {all}  {scenario} on {store}{surprises}"
+            "{finished} of {all} done; latest: {scenario} on {store}{surprises}"
         ));
     }
 
@@ -558,7 +564,7 @@ impl ProgressDisplay {
             self.bar.set_message(line);
         } else if self.last.elapsed() >= log_interval(self.last - self.start) {
             self.last = Instant::now();
-            errln!("{line}");
+            errln!("{}", format!("{line}   {}", running::describe()).trim_end());
         }
     }
 
