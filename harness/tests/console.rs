@@ -274,3 +274,27 @@ fn a_suite_names_a_scenario_file_by_its_path() {
         "{junit}\n{output:?}"
     );
 }
+
+#[test]
+fn a_pass_names_the_faults_that_landed() {
+    let dir = tempfile::tempdir().unwrap();
+    let scenario = r#"
+        name = "paused"
+        title = "A member is paused"
+        traffic = { profile = "writes", time = "1 s", request_timeout = "30 s" }
+        step = [
+          { do = "sleep", when = { writes = 1, within = "60 s" } },
+          { do = "pause", target = "m2" },
+          { do = "resume", after = "100 ms", target = "m2" },
+        ]
+    "#;
+    std::fs::write(dir.path().join("paused.toml"), scenario).unwrap();
+    let mut command = gauntlet(&["run", "paused.toml"]);
+    let output = command.current_dir(dir.path()).output().unwrap();
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{output:?}");
+    let faults = printed.lines().find(|line| line.starts_with("  Faults"));
+    let faults = faults.expect(&printed);
+    assert!(faults.contains("m2 was paused at "), "{printed}");
+    assert!(!faults.contains(';'), "{printed}");
+}

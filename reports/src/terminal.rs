@@ -119,6 +119,9 @@ fn render<'s>(story: &'s Story, report: &str, again: &str, limits: &Limits) -> T
     let is_pass = story.verdict == Verdict::Holds && story.test.is_none();
     if is_pass {
         write_pass(&mut text, story);
+        if let Some(line) = story.faults_line() {
+            text.row("Faults", &line);
+        }
     } else {
         write_story(&mut text, story, limits);
         limits.separate(&mut text);

@@ -205,7 +205,7 @@ fn last_cut_link(recorded: &Recorded<'_>, member: &str, since: u64) -> Option<Ev
 }
 
 /// What a step does to its target, such as "was paused". `None` if it is not a fault.
-fn effect(span: &FaultSpan<'_>) -> Option<&'static str> {
+pub(super) fn effect(span: &FaultSpan<'_>) -> Option<&'static str> {
     about(span.action)
         .map(|row| row.effect)
         .filter(|effect| !effect.is_empty())

@@ -34,6 +34,9 @@ pub struct Guarantees {
     /// Whether the counterexample follows [`Story::proof`], since it is not the clearest proof of the headline.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_counterexample_second: bool,
+    /// For a pass, a phrase for each fault that landed, other than crashes. Only the terminal shows them.
+    #[serde(skip)]
+    pub(crate) landed: Vec<String>,
     /// The event that the first sentence of [`Story::about`] names. It precedes the proofs of the headline.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trigger: Option<Trigger>,
@@ -116,6 +119,7 @@ impl Guarantees {
         guarantees.failed_steps = failed_steps::of(recorded.run.steps());
         if judgement.verdict == Verdict::Holds {
             guarantees.observed = observed::of(recorded);
+            guarantees.landed = observed::landed_faults(recorded);
         }
         guarantees
     }

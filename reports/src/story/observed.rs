@@ -5,11 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use checker::history::words::{and, count, verb};
-use checker::history::{EffectKind, Phase, ProcessEventKind, Request, Response};
+use checker::history::words::{and, count, printable, verb};
+use checker::history::{EffectKind, FaultAction, Phase, ProcessEventKind, Request, Response};
 use checker::run::Op;
 
 use super::Story;
+use super::event::effect;
 use crate::clock::moment;
 use crate::recorded::Recorded;
 
@@ -22,6 +23,36 @@ pub(super) fn of(recorded: &Recorded<'_>) -> Vec<String> {
     sentences.extend(catching_up(recorded));
     sentences.extend(lost_leases(recorded));
     sentences
+}
+
+/// A phrase for each step's fault, such as `m1 was cut off at 0.95 s`. A fault that waits for its moment is named at its first hit.
+pub(super) fn landed_faults(recorded: &Recorded<'_>) -> Vec<String> {
+    let mut named_steps = BTreeSet::new();
+    let mut phrases = Vec::new();
+    for span in &recorded.faults {
+        let what = match (&span.trigger, span.kind()) {
+            // Crashes have their own lines.
+            (Some(trigger), _) if trigger.starts_with("killed ") => continue,
+            (None, Some(FaultAction::Kill | FaultAction::PowerLoss | FaultAction::DiskFault)) => {
+                continue;
+            }
+            (Some(trigger), _) if trigger.starts_with("held ") => format!("was {trigger}"),
+            (Some(trigger), _) => trigger.clone(),
+            (None, _) => match effect(span) {
+                Some(effect) if span.is_fault() && span.is_in_effect() => effect.to_owned(),
+                _ => continue,
+            },
+        };
+        if !span.targets.is_empty() && named_steps.insert(span.step) {
+            let at = moment(span.from);
+            let each = span
+                .targets
+                .iter()
+                .map(|member| format!("{member} {what} at {at}"));
+            phrases.extend(each.map(|phrase| printable(&phrase)));
+        }
+    }
+    phrases
 }
 
 /// Counts the terms in which Status showed a new leader. `None` for a store without terms, and for a single member.
@@ -158,6 +189,18 @@ fn has_expired_while_renewed(ops: &[&Op<'_>]) -> bool {
 }
 
 impl Story {
+    /// Names the first faults of a run that passed, other than crashes.
+    pub(crate) fn faults_line(&self) -> Option<String> {
+        const NAMED_MAX: usize = 4;
+        let all = &self.guarantees.landed;
+        let named = all[..all.len().min(NAMED_MAX)].join("; ");
+        match all.len().saturating_sub(NAMED_MAX) {
+            _ if all.is_empty() || self.segments.is_some_and(|segments| segments > 1) => None,
+            0 => Some(named),
+            more => Some(format!("{named}; and {more} more")),
+        }
+    }
+
     /// Says how the cluster reacted in a run that passed.
     pub(crate) fn observed_line(&self) -> Option<String> {
         let line = self.guarantees.observed.join("; ");

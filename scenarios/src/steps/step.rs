@@ -212,7 +212,7 @@ fn read_step(f: &mut Fields<'_, '_>, index: usize) -> Option<Step> {
     f.draft.step = index;
     f.path = format!("steps.{}.", index + 1);
     let or = match name.as_str() {
-        "sleep" => IfMissing::Missing("how long to sleep"),
+        "sleep" if f.take("when").is_none() => IfMissing::Missing("how long to sleep"),
         _ => 0.into(),
     };
     let after_us = f.micros("after", 0..=HOUR, or);
