@@ -6,8 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use checker::history::words::{and, count, printable, verb};
-use checker::history::{EffectKind, FaultAction, Phase, ProcessEventKind, Request, Response};
+use checker::history::{EffectKind, Phase, ProcessEventKind, Request, Response};
 use checker::run::Op;
+use scenarios::plan::Action;
 
 use super::Story;
 use super::event::effect;
@@ -30,18 +31,26 @@ pub(super) fn landed_faults(recorded: &Recorded<'_>) -> Vec<String> {
     let mut named_steps = BTreeSet::new();
     let mut phrases = Vec::new();
     for span in &recorded.faults {
-        let what = match (&span.trigger, span.kind()) {
+        let what = match &span.trigger {
             // Crashes have their own lines.
-            (Some(trigger), _) if trigger.starts_with("killed ") => continue,
-            (None, Some(FaultAction::Kill | FaultAction::PowerLoss | FaultAction::DiskFault)) => {
-                continue;
+            Some(trigger) if trigger.starts_with("killed ") => continue,
+            Some(trigger) if trigger.starts_with("held ") => format!("was {trigger}"),
+            Some(trigger) => trigger.clone(),
+            None => {
+                let step = recorded.report.plan.steps.get(span.step);
+                let is_named_elsewhere = matches!(
+                    step.map(|step| &step.action),
+                    Some(Action::Kill { .. } | Action::PowerLoss { .. } | Action::DiskFault(_))
+                );
+                match effect(span) {
+                    Some(effect)
+                        if span.is_fault() && span.is_in_effect() && !is_named_elsewhere =>
+                    {
+                        effect.to_owned()
+                    }
+                    _ => continue,
+                }
             }
-            (Some(trigger), _) if trigger.starts_with("held ") => format!("was {trigger}"),
-            (Some(trigger), _) => trigger.clone(),
-            (None, _) => match effect(span) {
-                Some(effect) if span.is_fault() && span.is_in_effect() => effect.to_owned(),
-                _ => continue,
-            },
         };
         if !span.targets.is_empty() && named_steps.insert(span.step) {
             let at = moment(span.from);
