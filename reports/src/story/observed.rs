@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use checker::history::words::{and, count, printable, verb};
-use checker::history::{EffectKind, Phase, ProcessEventKind, Request, Response};
+use checker::history::{EffectKind, Phase, ProcessEventKind, Request, Response, StepOutcome};
 use checker::run::Op;
 use scenarios::plan::Action;
 
@@ -26,7 +26,7 @@ pub(super) fn of(recorded: &Recorded<'_>) -> Vec<String> {
     sentences
 }
 
-/// A phrase for each step's fault, such as `m1 was cut off at 0.95 s`. A fault that waits for its moment is named at its first hit.
+/// A phrase for each step's fault, such as `m1 was cut off at 0.95 s`. An armed fault is named at its first hit.
 pub(super) fn landed_faults(recorded: &Recorded<'_>) -> Vec<String> {
     let mut named_steps = BTreeSet::new();
     let mut phrases = Vec::new();
@@ -36,19 +36,16 @@ pub(super) fn landed_faults(recorded: &Recorded<'_>) -> Vec<String> {
             Some(trigger) if trigger.starts_with("killed ") => continue,
             Some(trigger) if trigger.starts_with("held ") => format!("was {trigger}"),
             Some(trigger) => trigger.clone(),
+            None if !span.is_fault() || span.outcome != StepOutcome::Done => continue,
             None => {
                 let step = recorded.report.plan.steps.get(span.step);
-                let is_named_elsewhere = matches!(
-                    step.map(|step| &step.action),
-                    Some(Action::Kill { .. } | Action::PowerLoss { .. } | Action::DiskFault(_))
-                );
-                match effect(span) {
-                    Some(effect)
-                        if span.is_fault() && span.is_in_effect() && !is_named_elsewhere =>
-                    {
-                        effect.to_owned()
+                match (step.map(|step| &step.action), effect(span)) {
+                    (Some(Action::Kill { .. } | Action::PowerLoss { .. }), _) | (_, None) => {
+                        continue;
                     }
-                    _ => continue,
+                    // Its hits are not recorded, and a pass does not depend on them.
+                    (Some(Action::DiskFault(fault)), _) if fault.optional => continue,
+                    (_, Some(effect)) => effect.to_owned(),
                 }
             }
         };
