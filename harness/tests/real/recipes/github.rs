@@ -312,6 +312,9 @@ fn documented_inputs_with(input: &str) -> Value {
 #[ignore = "needs root, etcd and .ci/recipe-tools"]
 fn the_action_runs_own_scenarios_or_a_nemesis() {
     let runner = Runner::new(NOBODY, false);
+    runner
+        .machine
+        .cache_release(&runner.machine.path("home"), "3.7.4");
     let dir = runner.machine.path("workspace/tests/gauntlet");
     runner.machine.create_dir(&dir);
     let scenario = "name = 'mine'\ntitle = 'Brief traffic'\ntraffic.time = '500 ms'\n";
