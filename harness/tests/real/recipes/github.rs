@@ -311,7 +311,7 @@ fn documented_inputs_with(input: &str) -> Value {
 #[test]
 #[ignore = "needs root, etcd and .ci/recipe-tools"]
 fn the_action_runs_own_scenarios_or_a_nemesis() {
-    let runner = Runner::new(NOBODY, false);
+    let runner = Runner::new(0, false);
     runner
         .machine
         .cache_release(&runner.machine.path("home"), "3.7.4");
