@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::support::Gauntlet;
+use crate::support::{Gauntlet, text};
 
 const SCENARIO: &str = "name = 'replaced'
     title = 'Replaced'
@@ -49,6 +49,43 @@ fn a_successor_has_the_old_name_and_addresses_but_its_own_id_and_records() {
     }
     let ids = ["m2", "m4"].map(|member| logged(member, "local-member-id"));
     assert!(!ids[0].is_empty() && ids[0].is_disjoint(&ids[1]), "{ids:?}");
+}
+
+/// The first polls start together with the step. One that overlaps the removal can trigger etcd's PR 22188.
+#[test]
+#[ignore = "needs etcd 3.5.37"]
+fn a_removal_waits_for_the_polls_of_its_target() {
+    const DRAIN_LIMIT_NS: u64 = 300_000_000;
+    let gauntlet = Gauntlet::new();
+    let dir = gauntlet.out.path();
+    std::fs::write(dir.join("replaced.toml"), SCENARIO).unwrap();
+    gauntlet.call(&["run", "replaced.toml", "--store", "etcd@3.5.37"]);
+
+    let records = |file: &str| -> Vec<Value> {
+        let lines = text(&dir.join("runs/latest").join(file));
+        let lines = lines.lines();
+        lines
+            .map(|line| serde_json::from_str(line).unwrap())
+            .collect()
+    };
+    let observations = records("observations.jsonl");
+    let faults = records("faults.jsonl");
+    let step = faults
+        .iter()
+        .find(|record| record["action"] == "member_remove");
+    let began = step.unwrap()["at"].as_u64().unwrap();
+    let removal = observations
+        .iter()
+        .find(|record| record["request"]["call"] == "remove");
+    let sent = removal.unwrap()["at"].as_u64().unwrap();
+
+    let is_poll = |record: &&Value| record["type"] == "health" || record["purpose"] == "watchdog";
+    let polls: Vec<_> = observations.iter().filter(is_poll).collect();
+    assert!(!polls.is_empty());
+    for poll in polls.iter().filter(|poll| poll["member"] == "m2") {
+        let has_ended = poll["until"].as_u64().unwrap() <= sent;
+        assert!(has_ended || sent - began >= DRAIN_LIMIT_NS, "{poll}");
+    }
 }
 
 #[test]

@@ -122,6 +122,8 @@ pub(super) struct Running {
     pub(super) files: Arc<LeftFiles>,
     /// Whether the process has missed a time limit, and has not served since.
     pub(super) is_hung: bool,
+    /// Each poll in flight holds this for reading, so that a removal can wait for them.
+    pub(super) polls: Arc<tokio::sync::RwLock<()>>,
 }
 
 impl Running {

@@ -3,14 +3,20 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use checker::history::{How, MemberInfo, ObservationRecord};
+use tokio::sync::OwnedRwLockReadGuard;
+use tokio::time::timeout;
 
 use super::lifecycle::{Lifecycle, State};
 use super::member::{Control, Life, Lineage, Member};
 use super::{Cluster, MEMBERS_DIR, add_proxy, assign_namespace, find, find_mut, new_member};
 use crate::cluster::sparse::make_sparse;
+
+/// How long a removal waits for the polls in flight. A member that is paused or cut off does not respond to them.
+const POLL_DRAIN_LIMIT: Duration = Duration::from_millis(300);
 
 /// The data directory of a removed member.
 pub(super) struct RemovedData {
@@ -207,13 +213,30 @@ impl Cluster {
         self.record_membership().await
     }
 
-    /// Expects the member to exit from now on, because it is about to be removed.
+    /// Expects the member to exit from now on, because it is about to be removed. Stops the harness's polls of the member,
+    /// and waits briefly for those in flight.
     pub async fn expect_end(&self, name: &str) -> anyhow::Result<()> {
         let members = self.inner.members.lock().await;
-        if let Some(running) = &find(&members, name)?.running {
-            running.injected.record(How::Removed, "member_remove");
-        }
+        let Some(running) = &find(&members, name)?.running else {
+            return Ok(());
+        };
+        running.injected.record(How::Removed, "member_remove");
+        let polls = running.polls.clone();
+        drop(members);
+        let _ = timeout(POLL_DRAIN_LIMIT, polls.write()).await;
         Ok(())
+    }
+
+    /// Returns a guard to hold while polling the member's Status or health. `None` if the member is not running, or its
+    /// removal has been requested: such a request can crash an etcd member that has applied its own removal (PR 22188).
+    pub(crate) async fn begin_poll(&self, name: &str) -> Option<OwnedRwLockReadGuard<()>> {
+        let members = self.inner.members.lock().await;
+        let member = members.get(name)?;
+        let running = member.running.as_ref()?;
+        if !member.is_present() || !member.is_running() || running.injected.expects_removal() {
+            return None;
+        }
+        running.polls.clone().try_read_owned().ok()
     }
 
     /// Sets whether processes of the member that start from now on may find that it has been removed.
@@ -222,16 +245,6 @@ impl Cluster {
         let member = find_mut(&mut members, name)?;
         member.lifecycle.set_leaving(is_leaving);
         Ok(())
-    }
-
-    /// The running members whose removal has not been requested.
-    pub(crate) async fn staying(&self) -> Vec<String> {
-        self.names_where(|member| {
-            let running = member.running.as_ref();
-            let is_leaving = running.is_some_and(|running| running.injected.expects_removal());
-            member.is_present() && member.is_running() && !is_leaving
-        })
-        .await
     }
 
     /// Records that a member has left the cluster, and kills it without waiting for its own exit.

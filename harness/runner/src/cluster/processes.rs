@@ -184,6 +184,7 @@ impl Cluster {
             injected: injected.clone(),
             files,
             is_hung: false,
+            polls: Arc::default(),
         });
         member.processes.push((log_from, injected.clone()));
         member.paused = false;

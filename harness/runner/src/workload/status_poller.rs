@@ -27,16 +27,19 @@ pub(crate) async fn watch(admin: &Admin) -> Infallible {
         while let Some(finished) = tasks.try_join_next() {
             in_flight.remove(&finished.unwrap_or_default());
         }
-        // A Status request can crash an etcd member that has applied its own removal (PR 22188).
-        for member in admin.cluster().staying().await {
+        for member in admin.cluster().names().await {
             if in_flight.contains(&member) {
                 continue;
             }
+            let Some(poll) = admin.cluster().begin_poll(&member).await else {
+                continue;
+            };
             in_flight.insert(member.clone());
             let admin = admin.clone();
             tasks.spawn(async move {
                 // This fails if the member has just been removed, which is harmless.
                 let status = admin.status(Purpose::Watchdog, round, &member).await;
+                drop(poll);
                 if matches!(status, Ok(Some(status)) if status.leader != 0) {
                     let _ = admin.probe_recovery(&member).await;
                 }

@@ -124,7 +124,9 @@ impl HealthEndpoint {
         let (cluster, recorder) = (self.admin.cluster(), self.admin.recorder());
         while is_present.has_changed().is_ok() {
             // A scenario pauses its clients to keep the cluster idle.
-            if clients.is_open() && cluster.is_running(&self.member).await {
+            if clients.is_open()
+                && let Some(_poll) = cluster.begin_poll(&self.member).await
+            {
                 let _pending = match &self.pending {
                     Some(pending) => Some(pending.0.read().await),
                     None => None,
