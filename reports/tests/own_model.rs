@@ -137,6 +137,23 @@ fn the_verdict_of_a_longer_history_is_rejected() {
     let verdict = Verdict::Holds { order: vec![0] };
     let error = reports::write_history_page(path("other"), &Queue, &[], &verdict).unwrap_err();
     assert_eq!(error.kind(), std::io::ErrorKind::InvalidInput);
+
+    // Only the counterexample's optional write lies beyond the shorter history.
+    let history = [
+        op(QueueOp::Dequeue(1), 2, 3),
+        op(QueueOp::Dequeue(1), 4, 5),
+        Operation {
+            op: QueueOp::Enqueue(1),
+            call: 0,
+            ret: None,
+        },
+    ];
+    let verdict = check(&Queue, &history, &Options::default());
+    let written = reports::write_history_page(path("other"), &Queue, &history[..2], &verdict);
+    assert_eq!(
+        written.unwrap_err().kind(),
+        std::io::ErrorKind::InvalidInput
+    );
 }
 
 #[test]

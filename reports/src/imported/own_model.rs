@@ -102,7 +102,7 @@ fn write_page<M: Model>(
 ) -> io::Result<()> {
     let (named, impossible) = match verdict {
         generic::Verdict::Holds { order } => (order.clone(), None),
-        generic::Verdict::Violated { witness } => (cited(witness), Some(witness.operation)),
+        generic::Verdict::Violated { witness } => (mentioned(witness), Some(witness.operation)),
         generic::Verdict::Inconclusive { .. } => (Vec::new(), None),
     };
     if let Some(index) = named.iter().find(|index| **index >= history.len()) {
@@ -141,6 +141,13 @@ fn write_page<M: Model>(
         }
     }
     std::fs::write(path, super::html(to_page::<M>(verdict, operations)))
+}
+
+/// Every operation that the counterexample refers to.
+fn mentioned<State, Op>(witness: &Witness<State, Op>) -> Vec<usize> {
+    let core = witness.core.iter().map(|core| core.index);
+    let done = witness.starts.iter().flat_map(|start| &start.done).copied();
+    core.chain(done).chain([witness.operation]).collect()
 }
 
 /// The operations whose results contradict each other.
