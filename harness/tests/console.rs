@@ -286,6 +286,7 @@ fn a_pass_names_the_faults_that_landed() {
           { do = "sleep", when = { writes = 1, within = "60 s" } },
           { do = "pause", target = "m2" },
           { do = "resume", after = "100 ms", target = "m2" },
+          { do = "rolling_restart", target = "all but m2" },
         ]
     "#;
     std::fs::write(dir.path().join("paused.toml"), scenario).unwrap();
@@ -293,8 +294,14 @@ fn a_pass_names_the_faults_that_landed() {
     let output = command.current_dir(dir.path()).output().unwrap();
     let printed = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{output:?}");
-    let faults = printed.lines().find(|line| line.starts_with("  Faults"));
-    let faults = faults.expect(&printed);
-    assert!(faults.contains("m2 was paused at "), "{printed}");
-    assert!(!faults.contains(';'), "{printed}");
+    let (_, row) = printed.split_once("  Faults").expect(&printed);
+    let (row, _) = row.split_once("  Cluster").expect(&printed);
+    let row = row.split_whitespace().collect::<Vec<_>>().join(" ");
+    let faults: Vec<_> = row.split("; ").collect();
+    let [pause, restart] = faults[..] else {
+        panic!("{printed}");
+    };
+    assert!(pause.starts_with("m2 was paused at "), "{printed}");
+    let in_turn = "m1 and m3 were restarted in turn from ";
+    assert!(restart.starts_with(in_turn), "{printed}");
 }

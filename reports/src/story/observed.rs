@@ -6,7 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use checker::history::words::{and, count, printable, verb};
-use checker::history::{EffectKind, Phase, ProcessEventKind, Request, Response, StepOutcome};
+use checker::history::{
+    EffectKind, FaultAction, Phase, ProcessEventKind, Request, Response, StepOutcome,
+};
 use checker::run::Op;
 use scenarios::plan::Action;
 
@@ -49,8 +51,14 @@ pub(super) fn landed_faults(recorded: &Recorded<'_>) -> Vec<String> {
                 }
             }
         };
-        if !span.targets.is_empty() && named_steps.insert(span.step) {
-            let at = moment(span.from);
+        if span.targets.is_empty() || !named_steps.insert(span.step) {
+            continue;
+        }
+        let at = moment(span.from);
+        if span.kind() == Some(FaultAction::RollingRestart) && span.targets.len() > 1 {
+            let members = printable(&and(span.targets));
+            phrases.push(format!("{members} were restarted in turn from {at}"));
+        } else {
             let each = span
                 .targets
                 .iter()
