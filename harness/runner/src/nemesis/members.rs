@@ -4,7 +4,7 @@
 //! #14174). If a peer lagged or a fault overlapped the addition, the member is started again, and the summary quotes
 //! the first exit. Otherwise the exit violates `process-stays-up`.
 //!
-//! After `member_remove`, the run continues while the member exits. It is no longer polled, which could trigger
+//! After `member_remove`, the run continues while the member exits. It is not polled, since that could trigger
 //! etcd's PR 22188. A member that logs its removal and keeps running is a `no-exit` violation (under `slow_fsync`, etcd
 //! #14338). It is killed without a violation if it does not log its removal within 3 s, is paused, cut off or starved,
 //! has a fault that is still armed, is held by `delay_threads` for a quarter of the time, cannot reach a peer, or waits
