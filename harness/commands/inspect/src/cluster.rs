@@ -59,9 +59,12 @@ pub(crate) fn shares_url(left: &Peer, right: &Peer) -> bool {
 }
 
 /// Omits each removed member whose successor at the same peer URL is inspected too, and returns a sentence about each.
-/// It needs no repair, and would be mistaken for that successor.
-pub(crate) fn omit_replaced(members: &mut Vec<InspectedMember>) -> Vec<String> {
+/// It needs no repair, and would be mistaken for that successor. The member whose data a repair should `keep` stays.
+pub(crate) fn omit_replaced(members: &mut Vec<InspectedMember>, keep: Option<&str>) -> Vec<String> {
     let describe = |old: &InspectedMember| {
+        if keep.is_some_and(|name| old.is_named(name)) {
+            return None;
+        }
         let old_peer = old.own_peer()?;
         let successor = members.iter().find(|new| {
             let is_in_place = new.own_peer().is_some_and(|peer| {

@@ -50,11 +50,7 @@ pub(crate) fn diagnose_members(
         }
     }
     let mut found = Inspection::default();
-    // A repair may be asked to keep the data of a replaced member.
-    let replaced = match keep {
-        Some(_) => Vec::new(),
-        None => cluster::omit_replaced(&mut members),
-    };
+    let replaced = cluster::omit_replaced(&mut members, keep);
     let mixed = cluster::separate_clusters(&mut members);
     let cluster = cluster::check_membership(&mut members)?;
     debug!("replaying the WALs and comparing the members");

@@ -145,6 +145,11 @@ impl InspectedMember {
         &self.report.name
     }
 
+    /// Whether the user means this input, by its name in the output or by its path.
+    pub(crate) fn is_named(&self, name: &str) -> bool {
+        self.name() == name || self.shown == Path::new(name)
+    }
+
     /// The data directory to use in suggested commands. For a member from an archive it is unknown, so this is the
     /// placeholder `DATA_DIR`.
     pub(crate) fn data_dir(&self) -> &Path {

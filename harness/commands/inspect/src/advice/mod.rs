@@ -168,7 +168,7 @@ fn plan_recovery(
     })
 }
 
-/// Reads the input that `--repair-from` names, by its name in the output or by its path.
+/// Reads the input that `--repair-from` names.
 fn find_kept<'m>(
     name: &str,
     inputs: &[&'m InspectedMember],
@@ -183,10 +183,8 @@ fn find_kept<'m>(
             "also pass the data directories of one cluster, even if they are empty".into(),
         ));
     }
-    let is_named = |input: &&&InspectedMember| {
-        input.name() == name || input.shown == std::path::Path::new(name)
-    };
-    let input = inputs.iter().find(is_named).ok_or_else(|| {
+    let input = inputs.iter().find(|input| input.is_named(name));
+    let input = input.ok_or_else(|| {
         reject(format!(
             "no input has this name; they are {}",
             and(inputs.iter().map(|input| input.name()))

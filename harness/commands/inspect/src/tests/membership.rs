@@ -85,6 +85,18 @@ fn a_removed_member_is_not_mistaken_for_its_successor() {
 }
 
 #[test]
+fn a_repair_includes_a_replaced_member_only_to_keep_its_data() {
+    let files = cluster(&[remove(2), add(4, 2, false)]);
+    let dir = tempfile::tempdir().unwrap();
+    let paths = [1, 2, 3, 4].map(|id| files.write(dir.path(), id));
+    for (kept, is_included) in [("m1", false), ("m2", true)] {
+        let found = super::repair::repair_from(&paths, kept).unwrap();
+        let has_replaced = found.members.iter().any(|member| member.name == "m2");
+        assert_eq!(has_replaced, is_included, "{found:?}");
+    }
+}
+
+#[test]
 fn rejected_changes_leave_the_voters_as_they_are() {
     for (changes, voters) in [
         (vec![add(4, 2, false)], 2),

@@ -23,7 +23,7 @@ fn losses(found: &Inspection) -> String {
         .collect()
 }
 
-fn repair_from(paths: &[PathBuf], name: &str) -> Result<Inspection, datadir::Error> {
+pub(super) fn repair_from(paths: &[PathBuf], name: &str) -> Result<Inspection, datadir::Error> {
     crate::inspect_for_repair(&crate::Files::find(paths)?, &Options::default(), Some(name))
 }
 
