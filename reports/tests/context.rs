@@ -255,6 +255,48 @@ fn the_databases_decide_headline_proof_and_context_together() {
 }
 
 #[test]
+fn a_damaged_member_that_sides_with_the_majority_is_blamed_only_if_the_replay_confirms_it() {
+    let mut made = synthetic::defrag_crash();
+    let mut checks = made.judgement.checks.iter_mut();
+    let converges = checks
+        .find(|check| check.guarantee == Guarantee::Converges)
+        .unwrap();
+    converges.findings[0].kind = Some(Kind::new(FindingKind::Revision));
+    converges.findings[0].odd = vec!["m2".into()];
+    converges.findings[0].members = vec!["m2".into()];
+    let checks = made.judgement.checks.iter_mut();
+    for finding in checks.flat_map(|check| &mut check.findings) {
+        finding.issue = Some("etcd #14685".into());
+    }
+    for member in ["m2", "m3"] {
+        let defect = serde_json::json!({"bug": "etcd #14685", "member": member, "since": KILL});
+        let option = (format!("defect.{member}"), defect.to_string());
+        made.judgement.options.push(option);
+    }
+    let run = Run::of(&made.recorded, About::default());
+    let revision = run.traffic().iter().find_map(|op| match op.request {
+        Request::Put(_) if op.member != "m3" => op.revision(),
+        _ => None,
+    });
+    let revision = revision.unwrap();
+    for (faulty, blamed, proved) in [
+        (&[][..], &["m2"][..], "m2"),
+        (&["m2"], &["m2"], "m2"),
+        (&["m2", "m3"], &["m2", "m3"], "m3"),
+    ] {
+        let databases = DatabaseEvidence {
+            faulty: faulty.iter().map(ToString::to_string).collect(),
+            write: Some(("m3".into(), WrongWrite::Missing { revision })),
+        };
+        let (story, _) = report_with(&made, Vec::new(), &databases);
+        assert_eq!(story.odd, blamed);
+        let requests = story.proof.unwrap().requests;
+        let wrong = requests.iter().find(|request| request.odd).unwrap();
+        assert_eq!(wrong.member, proved);
+    }
+}
+
+#[test]
 fn a_run_that_passes_has_no_context() {
     let (story, _) = report(
         &synthetic::holds(),

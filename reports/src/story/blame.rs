@@ -79,8 +79,15 @@ impl Blame {
         let is_confirmed =
             !finding.odd.is_empty() && finding.odd.iter().all(|member| members.contains(member));
         let is_only_evidence = members.is_empty() && !blame.has_defects();
-        blame.members = if is_confirmed || is_only_evidence {
+        blame.members = if is_only_evidence {
             finding.odd.clone()
+        } else if is_confirmed {
+            // A damaged member can side with the majority by chance, such as by ending at the same revision.
+            let has_replay = is_decided_by_replay(recorded, guarantee, finding, databases);
+            members.retain(|member| {
+                finding.odd.contains(member) || has_replay && databases.faulty.contains(member)
+            });
+            members
         } else {
             members
         };

@@ -275,6 +275,9 @@ impl<'a> KeyHistory<'a> {
     /// Pairs the first wrong write in the faulty member's database, which was read at `end`, with its request.
     fn in_database(&self, databases: &DatabaseEvidence, end: u64) -> Option<Proof> {
         let (member, wrong) = databases.write.as_ref()?;
+        if !self.is_odd(member) {
+            return None;
+        }
         let puts_at = |revision: i64| {
             let ops = self
                 .ops
