@@ -217,14 +217,14 @@ preconditions! {
         = responses::many_watches;
     LargeResponses "large-responses" "a faulty member sent large responses to ranges within ten seconds before the finding"
         = responses::large_responses;
+    UnknownCause "unknown-cause" "never met: findings only resemble the bug"
+        = unknown_cause;
     ShiftedLeaderClock "shifted-leader-clock" "the wall clock of a member that has led was shifted"
         = responses::shifted_leader_clock;
     RepeatedReadIndex "repeated-read-index" "the finding's read was served in a term that had ended, within ten seconds after a ReadIndex request was retried"
         = responses::repeated_read_index;
     ReusedAddress "reused-address" "a faulty member joined with the addresses of a removed member"
         = membership::reused_address;
-    UnknownCause "unknown-cause" "never met: findings only resemble the bug"
-        = unknown_cause;
 }
 
 impl Precondition {
