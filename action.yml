@@ -11,7 +11,7 @@ inputs:
     description: smoke, full, explore or nightly. By default smoke, unless scenarios, nemesis, workload or args select something else.
     default: ""
   scenarios:
-    description: Names, files or patterns of scenarios to run instead of a suite, separated by spaces or lines, such as tests/*.toml.
+    description: Names, files or patterns of scenarios to run instead of a suite, separated by spaces or lines, such as tests/**/*.toml.
     default: ""
   nemesis:
     description: Nemeses to run instead of a suite, separated by commas, such as pause,crash-raft (docs/nemeses.md).
@@ -86,6 +86,13 @@ runs:
         ARTIFACT: gauntlet-${{ github.job }}-${{ strategy.job-index }}.zip
         OUT: ${{ inputs.out }}
       run: |
+        # The shell expands the patterns. One that matches nothing reaches gauntlet, which rejects it.
+        shopt -s globstar
+        partial='[^/[:space:]]\*\*|\*\*[^/[:space:]]'
+        if [[ $SCENARIOS =~ $partial ]]; then
+          echo "::error::In scenarios, ** must be a whole part of a path, as in tests/**/*.toml."
+          exit 64
+        fi
         stores=()
         while IFS= read -r store; do
           [ -z "$store" ] || stores+=(--store "$store")

@@ -44,9 +44,9 @@ on:
         type: string
         default: ""
       ref:
-        description: Its branch, tag or commit.
+        description: Its branch, tag or commit. By default, that of this workflow.
         type: string
-        default: main
+        default: ""
 
 jobs:
   run:
@@ -62,13 +62,30 @@ jobs:
           persist-credentials: false
       - id: source
         env:
-          # actionlint does not know job.workflow_repository, and a runner that lacks it needs the last alternative.
-          REPOSITORY: ${{ inputs.gauntlet || fromJSON(toJSON(job)).workflow_repository || format('{0}/gauntlet', github.repository_owner) }}
-        run: echo "repository=$REPOSITORY" >> "$GITHUB_OUTPUT"
+          REPOSITORY: ${{ inputs.gauntlet }}
+          REF: ${{ inputs.ref }}
+          # actionlint does not know these properties of `job`, and some runners lack them.
+          OWN_REPOSITORY: ${{ fromJSON(toJSON(job)).workflow_repository }}
+          OWN_REF: ${{ fromJSON(toJSON(job)).workflow_ref }}
+          OWN_SHA: ${{ fromJSON(toJSON(job)).workflow_sha }}
+        run: |
+          repository=${REPOSITORY:-${OWN_REPOSITORY:-$GITHUB_REPOSITORY_OWNER/gauntlet}}
+          if [ -n "$REF" ]; then
+            ref=$REF
+          elif [ -z "$OWN_SHA" ] || [ "${repository,,}" != "${OWN_REPOSITORY,,}" ]; then
+            ref=main
+            echo "::warning::Running the branch main of $repository. To run another version, set the input ref."
+          elif [[ $OWN_REF == *@refs/tags/* ]]; then
+            # Only a tag has a release to download.
+            ref=${OWN_REF#*@refs/tags/}
+          else
+            ref=$OWN_SHA
+          fi
+          printf 'repository=%s\nref=%s\n' "$repository" "$ref" >> "$GITHUB_OUTPUT"
       - uses: actions/checkout@v5
         with:
           repository: ${{ steps.source.outputs.repository }}
-          ref: ${{ inputs.ref }}
+          ref: ${{ steps.source.outputs.ref }}
           path: .gauntlet
       - if: inputs.binaries != ''
         uses: actions/download-artifact@v7
@@ -80,7 +97,7 @@ jobs:
       - uses: ./.gauntlet
         env:
           # An action that is used by path does not know its repository and ref.
-          GAUNTLET_RELEASE_URL: ${{ github.server_url }}/${{ steps.source.outputs.repository }}/releases/download/${{ inputs.ref }}
+          GAUNTLET_RELEASE_URL: ${{ github.server_url }}/${{ steps.source.outputs.repository }}/releases/download/${{ steps.source.outputs.ref }}
         with:
           store: ${{ inputs.store }}
           against: ${{ inputs.against }}

@@ -410,3 +410,74 @@ fn the_workflows_pass_actionlint() {
     let workflows = workflows.map(|entry| entry.unwrap().path());
     succeed(Command::new("actionlint").args(workflows).arg(example));
 }
+
+/// Runs the script of the step with this ID, in `dir`.
+fn run_script(steps: &Value, id: &str, dir: &Path, env: &[(&str, &str)]) -> (i32, String) {
+    let step = list(steps).iter().find(|step| step["id"] == id).unwrap();
+    let gauntlet = Path::new(env!("CARGO_BIN_EXE_gauntlet")).parent().unwrap();
+    let mut shell = Command::new("bash");
+    shell.args(["-eo", "pipefail", "-c", string(&step["run"])]);
+    shell.current_dir(dir).env_clear().env("HOME", dir);
+    shell.env("PATH", format!("{}:{SYSTEM_PATH}", gauntlet.display()));
+    shell.env("GITHUB_OUTPUT", dir.join("output"));
+    run(shell.envs(env.iter().copied()))
+}
+
+#[test]
+#[ignore = "needs .ci/recipe-tools"]
+fn the_action_runs_all_that_a_pattern_names_or_fails() {
+    let action = parse_yaml(&text(&repository().join("action.yml")));
+    let dir = TestDir::new();
+    fs::create_dir_all(dir.path().join("tests/a/b")).unwrap();
+    for (path, name) in [("", "top"), ("a/", "middle"), ("a/b/", "deep")] {
+        let scenario =
+            format!("name = '{name}'\ntitle = 'T'\ncluster.members = 1\ntraffic.time = '500 ms'");
+        fs::write(
+            dir.path().join(format!("tests/{path}{name}.toml")),
+            scenario,
+        )
+        .unwrap();
+    }
+    for (scenarios, exit, says) in [
+        ("tests/**/*.toml", 0, "3 of 3 scenarios"),
+        ("tests/**.toml", 64, "a whole part of a path"),
+        ("tests/*.toml\nmissing/**/*.toml", 64, "missing/"),
+    ] {
+        let env = [
+            ("SCENARIOS", scenarios),
+            ("STORE", "embedded"),
+            ("OUT", "runs"),
+            ("ARTIFACT", "a.zip"),
+        ];
+        let (code, printed) = run_script(&action["runs"]["steps"], "suite", dir.path(), &env);
+        assert!(code == exit && printed.contains(says), "{printed}");
+    }
+}
+
+#[test]
+#[ignore = "needs .ci/recipe-tools"]
+fn the_reusable_workflow_runs_its_own_version_of_gauntlet() {
+    let workflow = parse_yaml(&text(&repository().join(".github/workflows/suite.yml")));
+    for (repository, input, own_ref, sha, expected) in [
+        ("", "", "refs/tags/v1", "abc", "v1"),
+        ("Owner/gauntlet", "", "refs/heads/next", "abc", "abc"),
+        ("", "v2", "refs/tags/v1", "abc", "v2"),
+        ("fork/gauntlet", "", "refs/tags/v1", "abc", "main"),
+        ("", "", "", "", "main"),
+    ] {
+        let dir = TestDir::new();
+        let own_ref = format!("owner/gauntlet/.github/workflows/suite.yml@{own_ref}");
+        let env = [
+            ("REPOSITORY", repository),
+            ("REF", input),
+            ("OWN_REPOSITORY", "owner/gauntlet"),
+            ("OWN_REF", &own_ref),
+            ("OWN_SHA", sha),
+        ];
+        let steps = &workflow["jobs"]["run"]["steps"];
+        let (_, printed) = run_script(steps, "source", dir.path(), &env);
+        let output = text(&dir.path().join("output"));
+        assert!(output.ends_with(&format!("ref={expected}\n")), "{output}");
+        assert_eq!(printed.contains("::warning::"), expected == "main");
+    }
+}
