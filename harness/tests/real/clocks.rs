@@ -73,3 +73,57 @@ fn a_clock_that_goes_back_keeps_leases_only_in_3_4() {
         assert_eq!(printed.contains("#12291"), code == 5, "{printed}");
     }
 }
+
+#[test]
+#[ignore = "needs etcd 3.7.4"]
+fn a_remote_clock_that_is_set_on_a_stopped_member_is_verified() {
+    let gauntlet = Gauntlet::new();
+    let dir = gauntlet.out.path();
+    assert!(
+        gauntlet
+            .call(&["etcd", "install", "3.7.4"])
+            .status
+            .success()
+    );
+    let etcd = String::from_utf8(gauntlet.call(&["etcd", "path", "3.7.4"]).stdout).unwrap();
+    let host = format!(
+        "cd '{}'; action=$1; shift
+        case $action in
+          start) setsid '{}' \"$@\" >> log 2>&1 < /dev/null & echo $! > pid;;
+          kill) [ ! -f pid ] || kill -9 $(cat pid); rm -f pid;;
+          setup) rm -rf data;;
+        esac",
+        dir.display(),
+        etcd.trim()
+    );
+    std::fs::write(dir.join("host.sh"), host).unwrap();
+    let ports = [(); 2].map(|()| failpoints::ports::lease().unwrap());
+    let store = format!(
+        "name = 'etcd'\nversion = '3.7.4'\n[remote]
+        members = [{{ host = '127.0.0.1', client = '127.0.0.1:{}', peer = '127.0.0.1:{}' }}]
+        data_dir = '{}/data'
+        setup = 'sh host.sh setup'
+        start = 'sh host.sh start {{etcd_flags}}'
+        kill = 'sh host.sh kill'
+        clock = 'sh host.sh nothing {{offset_ms}}'",
+        ports[0].port(),
+        ports[1].port(),
+        dir.display()
+    );
+    std::fs::write(dir.join("store.toml"), store).unwrap();
+    for (last_step, reason) in [
+        ("do = 'restart', target = 'm1'", "should be at"),
+        ("do = 'heal'", "never responded"),
+    ] {
+        let scenario = format!(
+            "name = 's'\ntitle = 'S'\ncluster.members = 1
+            traffic = {{ profile = 'writes', time = '1 s', clients = 1, rate = 10 }}
+            step = [{{ do = 'kill', target = 'm1' }}, {{ do = 'clock', target = 'm1', by = '1 h' }}, {{ {last_step} }}]"
+        );
+        std::fs::write(dir.join("s.toml"), scenario).unwrap();
+        let output = gauntlet.call(&["run", "s.toml", "--store", "cmd-file:store.toml"]);
+        assert_eq!(output.status.code(), Some(2), "{output:?}");
+        let faults = std::fs::read_to_string(dir.join("runs/latest/faults.jsonl")).unwrap();
+        assert!(faults.contains(reason), "{faults}");
+    }
+}

@@ -39,12 +39,15 @@ impl Nemesis {
             Action::Kill { .. } => on.each(|member| self.kill(member)).await,
             Action::Terminate { .. } => on.each(|member| self.terminate(member)).await,
             Action::Pause { .. } => on.each(|member| self.pause(member)).await,
-            Action::Resume { .. } => on.each(|member| silent(cluster.resume(member))).await,
+            Action::Resume { .. } => on.each(|member| self.resume(member)).await,
             Action::Restart { wait_ready, .. } => {
                 on.each(|member| self.restart(member, None, *wait_ready))
                     .await
             }
-            Action::Clock(clock) => on.each(|member| self.shift_clock(clock, member)).await,
+            Action::Clock(clock) => {
+                on.each(|member| self.shift_clock(step, clock, member))
+                    .await
+            }
             Action::Cut(cut) => self.cut(step, cut, targets).await,
             Action::SlowLink(slow) => self.slow_link(step, slow, targets).await,
             Action::DropConnections(drop) => self.drop_connections(step, drop, targets).await,

@@ -69,6 +69,12 @@ impl Nemesis {
         Ok(String::new())
     }
 
+    pub(super) async fn resume(&self, member: &str) -> anyhow::Result<String> {
+        self.admin.cluster().resume(member).await?;
+        self.verify_shift(member).await?;
+        Ok(String::new())
+    }
+
     /// Starts a member that is down. Fails if another process already listens on the member's port.
     async fn start(&self, member: &str, flag: Option<&str>) -> anyhow::Result<()> {
         self.verify_down(member, "before it is started").await?;
@@ -154,6 +160,7 @@ impl Nemesis {
         }
         let ready = self.admin.wait_ready(member, RESTART_LIMIT).await;
         self.unless_removed(member, ready).await?;
+        self.verify_shift(member).await?;
         if is_restored {
             self.admin.via(member).learn_members(STEP_LIMIT).await?;
         }
@@ -229,6 +236,7 @@ impl Nemesis {
 
     pub(crate) async fn undo_faults(&self) -> anyhow::Result<()> {
         self.client_faults.interrupt().await;
+        self.end_shifts().await?;
         // A comparison's delays are not among the scenario's faults, and last as long as its traffic.
         self.clear_faults_except(Some(DelayThreads::OF_COMPARISON))
             .await?;
@@ -273,6 +281,7 @@ impl Nemesis {
         }
         // If the plan stops the new member, its next start completes the addition.
         let exit = self.admin.wait_ready_or_exit(name, RESTART_LIMIT).await?;
+        self.verify_shift(name).await?;
         let role = if learner { "learner" } else { "voter" };
         Ok(exit.unwrap_or_else(|| format!("{name} joined as a {role}")))
     }

@@ -113,6 +113,7 @@ pub struct Nemesis {
     faults: armed::Faults,
     disk_faults: disk::DiskFaults,
     deferred: verify::Deferred,
+    shifts: clock::Shifts,
     /// The index of the last step that adds a member, or `usize::MAX` if one runs in the background or more rounds
     /// are generated.
     last_join: Option<usize>,
@@ -179,6 +180,7 @@ impl Nemesis {
             faults: armed::Faults::default(),
             disk_faults: disk::DiskFaults::default(),
             deferred: verify::Deferred::default(),
+            shifts: clock::Shifts::default(),
             last_join: last_join(plan),
             store: plan.store.kind,
             one_round: plan.rounds.is_empty(),

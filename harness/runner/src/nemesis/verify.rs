@@ -260,6 +260,7 @@ impl Nemesis {
     /// Records the faults that turned out to have had no effect.
     pub(super) async fn verify_deferred(&self) -> anyhow::Result<()> {
         self.verify_routes().await?;
+        self.end_shifts().await?;
         self.stop_watching_failpoints().await?;
         let hits = std::mem::take(&mut self.deferred.0.lock().await.hits);
         for (failpoint, (step, was_hit)) in hits {
