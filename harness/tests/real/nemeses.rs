@@ -136,3 +136,70 @@ fn a_stage_that_a_release_lacks_is_omitted_by_name() {
     assert!(plan.contains("the stage before-commit-hook"), "{output:?}");
     assert!(plan.contains("\"beforeCommit\"") && !plan.contains("commitBeforePreCommitHook"));
 }
+
+#[test]
+#[ignore = "needs etcd and ptrace"]
+fn a_kill_before_a_compaction_finishes_leaves_it_unfinished_or_is_skipped() {
+    let scenario = "name = 's'\ntitle = 'S'\ncluster.members = 1
+        traffic = { profile = 'writes', clients = 2, keys = 3, rate = 30 }
+        step = [
+          { do = 'arm', when = { writes = 30, within = '60 s' }, target = 'm1', fault = 'f', stage = 'before-finish', act = 'kill' },
+          { do = 'compact', background = true },
+          { do = 'restart', when = { hit = 'f' }, target = 'm1' },
+        ]";
+    let gauntlet = Gauntlet::new();
+    std::fs::write(gauntlet.out.path().join("s.toml"), scenario).unwrap();
+    assert_eq!(gauntlet.run(&["s.toml", "--store", "etcd@3.5.37"]).1, 4);
+    let (runs, code) = gauntlet.run(&["s.toml", "--store", "etcd@3.7.4"]);
+    assert_eq!(code, 0);
+    let log = text(&dir_of(&runs[0]).join("members/m1/log"));
+    assert!(log.contains("resume scheduled compaction"));
+}
+
+/// Runs a scenario that holds a commit for `time`, and then has these steps. Returns its exit code and its fault records.
+fn run_hold(store: &str, time: &str, steps: &str) -> (i32, Vec<Value>) {
+    let scenario = format!(
+        "name = 's'\ntitle = 'S'\ncluster.members = 1
+        traffic = {{ profile = 'writes', time = '1 s', clients = 1, rate = 20 }}
+        step = [
+          {{ do = 'arm', after = '500 ms', target = 'm1', fault = 'f', stage = 'before-commit', act = 'hold', for = '{time}' }},
+          {{ do = 'sleep', when = {{ hit = 'f' }} }},
+          {steps}
+        ]"
+    );
+    let gauntlet = Gauntlet::new();
+    std::fs::write(gauntlet.out.path().join("s.toml"), scenario).unwrap();
+    let (runs, code) = gauntlet.run(&["s.toml", "--store", store]);
+    let faults = text(&dir_of(&runs[0]).join("faults.jsonl"));
+    let records = faults.lines().map(|line| line.parse().unwrap());
+    (code, records.collect())
+}
+
+#[test]
+fn disarming_a_hold_at_a_failpoint_lasts_until_its_sleep_ends() {
+    let (code, records) = run_hold("embedded", "2 s", "{ do = 'disarm', fault = 'f' }");
+    assert_eq!(code, 0);
+    let time_of = |action: &str, phase: &str| {
+        let mut records = records.iter();
+        let record = records.find(|record| record["action"] == action && record["phase"] == phase);
+        record.unwrap()["at"].as_u64().unwrap()
+    };
+    assert!(time_of("disarm", "end") - time_of("arm", "begin") >= 2_000_000_000);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_sleep_that_outlasts_the_run_does_not_violate_live() {
+    assert_eq!(run_hold("embedded", "1 h", "").0, 0);
+    let disarm = "{ do = 'disarm', fault = 'f' }";
+    assert_eq!(run_hold("embedded", "1 h", disarm).0, 2);
+}
+
+#[test]
+#[ignore = "needs Go and ptrace"]
+fn a_long_hold_on_a_gofail_build_can_be_ended() {
+    for action in ["disarm", "release"] {
+        let step = format!("{{ do = '{action}', fault = 'f' }}");
+        assert_eq!(run_hold(GOFAIL, "1 h", &step).0, 0, "{action}");
+    }
+}

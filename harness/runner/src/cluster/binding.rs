@@ -16,6 +16,7 @@ use anyhow::{Context as _, anyhow};
 use failpoints::gofail::{Gofail, endpoint};
 use scenarios::plan::{Arm, Binding, StoreKind, StorePin};
 
+use super::{functions, hold_time};
 use crate::system::capability::block_on_new_thread;
 
 /// How long a binary may take to begin reading its configuration.
@@ -23,6 +24,9 @@ const STARTUP_LIMIT: Duration = Duration::from_secs(30);
 
 /// More than a pipe holds, so that writing this much waits for the reader.
 const INPUT_BYTES: usize = 1 << 20;
+
+/// Nothing can end a failpoint's sleep, so a longer hold uses its function if it can.
+const SLEEP_MAX: Duration = Duration::from_secs(10);
 
 /// The failpoints of each gofail build that has been resolved.
 fn lists() -> MutexGuard<'static, BTreeMap<PathBuf, Vec<String>>> {
@@ -48,7 +52,16 @@ pub(crate) fn bind<'a>(
     store: &StorePin,
     binary: &Path,
 ) -> Result<Binding<'a>, String> {
-    arm.binding_among(store, &failpoints_of(store, binary))
+    let binding = arm.binding_among(store, &failpoints_of(store, binary))?;
+    if let (Binding::Point(_), Some(place)) = (binding, &arm.at)
+        && hold_time(&arm.act) > Some(SLEEP_MAX)
+        && store.kind == StoreKind::Etcd
+        && cfg!(target_arch = "x86_64")
+        && functions::find_functions(arm, binary).is_ok()
+    {
+        return Ok(Binding::Place(place));
+    }
+    Ok(binding)
 }
 
 /// Reads the failpoints of a binary of etcd, for [`failpoints_of`]. After an error, the binary counts as having none.

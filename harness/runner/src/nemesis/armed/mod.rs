@@ -3,6 +3,7 @@
 mod delays;
 mod fallback;
 mod held_time;
+mod sleeps;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -21,6 +22,7 @@ use tokio::task::JoinHandle;
 
 use self::fallback::PendingKill;
 use self::held_time::HeldTime;
+use self::sleeps::Sleeps;
 use super::Nemesis;
 use crate::cluster::{Armed, Happening, Happenings, hold_time, tracer_killed};
 
@@ -34,6 +36,7 @@ pub(super) struct Faults {
     table: Arc<Mutex<BTreeMap<String, Fault>>>,
     /// Counts the hits of all faults, to wake waiting steps.
     hits: watch::Sender<u64>,
+    pub(super) sleeps: Sleeps,
 }
 
 impl Default for Faults {
@@ -41,6 +44,7 @@ impl Default for Faults {
         Self {
             table: Arc::default(),
             hits: watch::Sender::new(0),
+            sleeps: Sleeps::default(),
         }
     }
 }
@@ -116,6 +120,7 @@ impl Nemesis {
             hold: None,
             table: Arc::downgrade(&self.faults.table),
             hits: self.faults.hits.clone(),
+            sleeps: self.faults.sleeps.clone(),
             recorder: self.admin.recorder().clone(),
         }
     }
@@ -174,7 +179,18 @@ impl Nemesis {
         })
     }
 
+    /// Disarms a fault, and waits until it holds no thread.
     pub(super) async fn disarm(&self, name: &str) -> anyhow::Result<String> {
+        let detail = self.clear_armed(name).await?;
+        if let Some(member) = self.faults.sleeps.wait(Some(name)).await.first() {
+            bail!(
+                "{name:?} keeps {member} asleep at a failpoint, which cannot be ended early; shorten \"for\""
+            );
+        }
+        Ok(detail)
+    }
+
+    async fn clear_armed(&self, name: &str) -> anyhow::Result<String> {
         let (armed, acted) = {
             let mut table = self.faults.table.lock().await;
             let fault = table
@@ -195,7 +211,7 @@ impl Nemesis {
 
     pub(super) async fn is_any_armed(&self) -> bool {
         let table = self.faults.table.lock().await;
-        table.values().any(|fault| fault.is_armed)
+        table.values().any(|fault| fault.is_armed) || self.faults.sleeps.is_any_left()
     }
 
     /// Whether an armed fault holds a thread, or is optional and so need not.
@@ -269,8 +285,10 @@ impl Nemesis {
             .map(|(name, _)| name.clone())
             .collect();
         for name in &names {
-            self.disarm(name).await?;
+            self.clear_armed(name).await?;
         }
+        // Healing ends a sleep that is too long to wait for.
+        self.faults.sleeps.wait(None).await;
         self.heal_slow_disks().await?;
         self.admin.cluster().heal_slow_links().await
     }
@@ -301,9 +319,10 @@ impl Nemesis {
     pub(super) async fn clear_faults_except(&self, kept: Option<&str>) -> anyhow::Result<()> {
         let names: Vec<_> = self.faults.table.lock().await.keys().cloned().collect();
         for name in names.iter().filter(|name| Some(name.as_str()) != kept) {
-            self.disarm(name).await?;
+            self.clear_armed(name).await?;
         }
-        self.heal_all_disks().await
+        self.heal_all_disks().await?;
+        self.end_sleeps().await
     }
 }
 
@@ -316,6 +335,7 @@ struct FaultWatcher {
     /// Weak, because the table holds the sender that stops this watcher. A canceled run only drops the table.
     table: Weak<Mutex<BTreeMap<String, Fault>>>,
     hits: watch::Sender<u64>,
+    sleeps: Sleeps,
     recorder: Recorder,
 }
 
@@ -380,7 +400,15 @@ impl FaultWatcher {
                     match (self.hold, &at) {
                         (Some(_), Some(_)) => held.add_thread(),
                         // A failpoint does not report the end of its sleep.
-                        (Some(sleep), None) => held.add_sleep(sleep),
+                        (Some(sleep), None) => {
+                            held.add_sleep(sleep);
+                            self.sleeps.add(
+                                Some(&self.fault),
+                                &armed.member,
+                                &armed.process,
+                                sleep,
+                            );
+                        }
                         (None, _) => {}
                     }
                     self.count(times, self.kills.then_some(&armed.process))
