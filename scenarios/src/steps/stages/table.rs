@@ -239,10 +239,11 @@ pub static STAGES: [Stage; 40] = [
         point: "raftAfterSave",
         ..DEFAULT
     },
+    // Leaders and followers call the same functions to send, so the phrases claim no role.
     Stage {
         name: "before-leader-send",
         operation: StagedOperation::Send,
-        phrase: "before sending messages as the leader",
+        phrase: "before preparing its Raft messages",
         target: "leader",
         symbol: &["(*raftNode).processMessages"],
         point: "raftBeforeLeaderSend",
@@ -251,7 +252,7 @@ pub static STAGES: [Stage; 40] = [
     Stage {
         name: "before-follower-send",
         operation: StagedOperation::Send,
-        phrase: "before sending messages as a follower",
+        phrase: "before sending its Raft messages",
         target: "follower",
         symbol: &["rafthttp.(*Transport).Send"],
         point: "raftBeforeFollowerSend",
@@ -292,10 +293,11 @@ pub static STAGES: [Stage; 40] = [
         point: "compactAfterCommitScheduledCompact",
         ..DEFAULT
     },
+    // Since 3.4.30 and 3.5.12, a batch that deletes keys has been committed before this commit.
     Stage {
         name: "before-batch",
         operation: StagedOperation::Compact,
-        phrase: "before committing a compaction's batch",
+        phrase: "before the commit that follows a compaction's batch",
         symbol: &["backend.(*backend).ForceCommit"],
         called_from: Some(COMPACTION),
         point: "compactBeforeCommitBatch",
@@ -304,20 +306,19 @@ pub static STAGES: [Stage; 40] = [
     Stage {
         name: "after-batch",
         operation: StagedOperation::Compact,
-        phrase: "after committing a compaction's batch",
+        phrase: "after the commit that follows a compaction's batch",
         symbol: &["backend.(*backend).ForceCommit"],
         edge: Edge::Return,
         called_from: Some(COMPACTION),
         point: "compactAfterCommitBatch",
         ..DEFAULT
     },
-    // Before 3.6, the compaction's own function writes the mark, and does not commit it.
+    // Before 3.6, no function is called only for the mark, and `scheduleCompaction` may commit it before it returns.
     Stage {
         name: "before-finish",
         operation: StagedOperation::Compact,
         phrase: "before marking a compaction as finished",
-        symbol: &["mvcc.UnsafeSetFinishedCompact", COMPACTION],
-        edge: Edge::Return,
+        symbol: &["mvcc.UnsafeSetFinishedCompact"],
         point: "compactBeforeSetFinishedCompact",
         ..DEFAULT
     },
