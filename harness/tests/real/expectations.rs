@@ -243,3 +243,27 @@ fn own_requests_may_change_accounts_and_hold_locks() {
     let (code, verdict) = run_steps("etcd@3.7.4", users, &steps);
     assert_eq!(code, 0, "{verdict}");
 }
+
+#[test]
+fn a_change_of_membership_that_succeeds_violates_only_the_expectation() {
+    for (members, request) in [
+        (3, "send = ['member_remove'], of = 'm3'"),
+        (3, "call = 'Cluster/MemberRemove', request.ID = '$member3'"),
+        (1, "send = ['member_add']"),
+    ] {
+        let settings = format!(
+            "cluster = {{ members = {members}, heartbeat = '100 ms', election = '1 s', flags = ['--strict-reconfig-check=false'] }}"
+        );
+        let step = format!(
+            "{{ do = 'request', after = '200 ms', target = 'm1', {request}, rejected = 'unhealthy' }}"
+        );
+        let (code, verdict) = run_steps("embedded", &settings, &step);
+        let verdict: serde_json::Value = verdict.parse().unwrap();
+        let checks = verdict["checks"].as_array().unwrap().iter();
+        let broken: Vec<_> = checks
+            .filter(|check| check["verdict"] == "violated")
+            .map(|check| check["guarantee"].as_str().unwrap())
+            .collect();
+        assert_eq!((code, broken), (1, vec!["limits"]), "{request}");
+    }
+}

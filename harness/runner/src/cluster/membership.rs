@@ -247,6 +247,17 @@ impl Cluster {
         Ok(())
     }
 
+    /// Undoes [`Self::set_leaving`] and [`Self::expect_end`], after the cluster has rejected the removal.
+    pub(crate) async fn cancel_removal(&self, name: &str) -> anyhow::Result<()> {
+        let mut members = self.inner.members.lock().await;
+        let member = find_mut(&mut members, name)?;
+        member.lifecycle.set_leaving(false);
+        if let Some(running) = &member.running {
+            running.injected.forget(How::Removed);
+        }
+        Ok(())
+    }
+
     /// Records that a member has left the cluster, and kills it without waiting for its own exit.
     pub async fn removed(&self, name: &str) -> anyhow::Result<()> {
         if self.is_running(name).await {

@@ -111,6 +111,13 @@ struct Attempt {
     leader_rejection: Option<LeaderRejection>,
 }
 
+/// A member whose removal a request asks for.
+struct Removal {
+    member: String,
+    /// Whether an earlier request may still remove it.
+    was_leaving: bool,
+}
+
 /// What the earlier attempts of a request have shown.
 #[derive(Default)]
 struct EarlierAttempts {
@@ -376,10 +383,19 @@ impl Nemesis {
             Some(_) => self.follow_voter_logs(member).await,
             None => VoterLogs::default(),
         };
+        let removal = self.expect_removal(&request).await?;
         let outcome = self
             .admin
             .deliver(sender, request.clone(), &mut delivery)
             .await?;
+        if let Some(removal) = removal {
+            let class = if delivery.has_failed_login {
+                Class::Definite
+            } else {
+                class_of(&request, &outcome)
+            };
+            self.conclude_removal(&removal, class).await?;
+        }
         if matches!(request, Request::Cluster(_)) {
             tokio::time::sleep(MEMBERSHIP_PAUSE).await;
         }
@@ -412,6 +428,38 @@ impl Nemesis {
             mismatch,
             leader_rejection,
         })
+    }
+
+    /// Prepares for the exit of the member that a request would remove. The store may accept it, whatever the step expects.
+    async fn expect_removal(&self, request: &Request) -> anyhow::Result<Option<Removal>> {
+        let cluster = self.admin.cluster();
+        let Request::Cluster(ClusterRequest::Remove { id }) = request else {
+            return Ok(None);
+        };
+        let Some(member) = cluster.name_of(*id).await else {
+            return Ok(None);
+        };
+        let was_leaving = cluster.may_have_left(&member).await;
+        if !was_leaving {
+            cluster.set_leaving(&member, true).await?;
+            cluster.expect_end(&member).await?;
+        }
+        Ok(Some(Removal {
+            member,
+            was_leaving,
+        }))
+    }
+
+    async fn conclude_removal(&self, removal: &Removal, class: Class) -> anyhow::Result<()> {
+        let cluster = self.admin.cluster();
+        match class {
+            Class::Ok => cluster.follow_removal(&removal.member).await,
+            Class::Definite if !removal.was_leaving => {
+                cluster.cancel_removal(&removal.member).await
+            }
+            // The member list decides, once the faults are healed.
+            _ => Ok(()),
+        }
     }
 
     async fn build_request(

@@ -146,8 +146,8 @@ async fn come_to_rest(
     let obstacle = match wind_down::heal(admin).await {
         Err(error) if admin.cluster().is_remote() => Some(format!("{error:#}")),
         Err(error) => return Err(error),
-        Ok(()) if admin.may_lack_second_voter().await => {
-            Some("a second voter may have been added, but was not started".into())
+        Ok(()) if admin.may_lack_voter().await => {
+            Some("a voter that the quorum needs may have been added, but was not started".into())
         }
         Ok(()) => None,
     };

@@ -8,12 +8,15 @@ use std::time::{Duration, Instant};
 use checker::history::MaintenanceRequest::{
     AlarmClear, AlarmRaise, DowngradeCancel, DowngradeEnable,
 };
-use checker::history::{AuthRequest, ClusterRequest, Outcome, Purpose, Request};
+use checker::history::{AuthRequest, ClusterRequest, Outcome, Purpose, Request, Response};
 use checker::run::{Class, class_of};
 
 use super::Admin;
 
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Long enough for restarted members to elect a leader.
+const LIST_TIMEOUT: Duration = Duration::from_secs(20);
 
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -29,8 +32,10 @@ struct LeftoverState {
     downgrade: Option<String>,
     /// Whether a request to enable or disable auth has an unknown outcome.
     auth: bool,
-    /// The peer URLs of voters whose addition has an unknown outcome, and that no step will start.
-    unstarted_voters: BTreeSet<String>,
+    /// The first peer URL of each voter that may have been added and that no step has started, with whether it certainly was.
+    unstarted_voters: BTreeMap<String, bool>,
+    /// The IDs of members whose removal has an unknown outcome.
+    unknown_removals: BTreeSet<u64>,
 }
 
 impl Leftovers {
@@ -60,7 +65,14 @@ impl Leftovers {
             Request::Cluster(ClusterRequest::Add {
                 peer_urls,
                 learner: false,
-            }) if unknown => state.unstarted_voters.extend(peer_urls.iter().cloned()),
+            }) => {
+                if let Some(url) = peer_urls.first() {
+                    *state.unstarted_voters.entry(url.clone()).or_default() |= done;
+                }
+            }
+            Request::Cluster(ClusterRequest::Remove { id }) if unknown => {
+                state.unknown_removals.insert(*id);
+            }
             _ => {}
         }
     }
@@ -80,9 +92,31 @@ impl Leftovers {
 }
 
 impl Admin {
-    /// Whether the cluster's only voter may be waiting for a second one that was never started. Nothing can undo that.
-    pub(crate) async fn may_lack_second_voter(&self) -> bool {
-        self.cluster().voters().await.len() == 1 && !self.left().lock().unstarted_voters.is_empty()
+    /// Whether a quorum may need a voter that was never started. Nothing can undo that.
+    pub(crate) async fn may_lack_voter(&self) -> bool {
+        let started = self.cluster().voters().await.len();
+        let unstarted = &self.left().lock().unstarted_voters;
+        let added = unstarted.values().filter(|was_added| **was_added).count();
+        !unstarted.is_empty() && added.max(1) >= started
+    }
+
+    /// Finds the removals that took effect although their requests failed, so that those members are not expected to serve.
+    pub(crate) async fn follow_unknown_removals(&self) -> anyhow::Result<()> {
+        let ids = self.left().lock().unknown_removals.clone();
+        for id in ids {
+            let Some(name) = self.cluster().name_of(id).await else {
+                continue;
+            };
+            let list = Request::Cluster(ClusterRequest::List { linearizable: true });
+            // If the cluster does not serve, the liveness probes report that.
+            if let Ok(Response::Cluster { members, .. }) =
+                self.insist(Purpose::WindDown, list, LIST_TIMEOUT).await
+                && members.iter().all(|member| member.id != id)
+            {
+                self.cluster().follow_removal(&name).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Clears every alarm that the nemesis raised or may have raised. An alarm that cannot be cleared is retried on

@@ -81,7 +81,8 @@ pub async fn heal(admin: &Admin) -> anyhow::Result<()> {
         // This retries a failed join. The liveness probes judge a member that still does not serve.
         let _ = Box::pin(admin.wait_ready(&member, JOIN_LIMIT)).await;
     }
-    Box::pin(repair::repair(admin)).await
+    Box::pin(repair::repair(admin)).await?;
+    Box::pin(admin.follow_unknown_removals()).await
 }
 
 /// On every voter, authenticates as each user, tries a permitted and a forbidden request, and lists all users and
