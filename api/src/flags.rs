@@ -67,6 +67,12 @@ impl<'a> Flags<'a> {
             .filter(|quota| *quota > 0)
     }
 
+    /// Whether a member never syncs its WAL and database, so that a power loss may take any of its writes.
+    #[doc(hidden)]
+    pub fn skips_fsync(&self) -> bool {
+        self.is_on("unsafe-no-fsync")
+    }
+
     pub fn compacts_automatically(&self) -> bool {
         self.is_nonzero("auto-compaction-retention")
     }

@@ -10,6 +10,7 @@ mod early_end;
 mod excuses;
 mod majority;
 mod mixed_restore;
+mod no_fsync;
 pub(crate) mod parts;
 pub(crate) mod planned;
 mod rest;
@@ -20,6 +21,8 @@ pub(crate) mod summary;
 pub use self::defective::DefectiveMember;
 pub(crate) use self::early_end::shows_damage;
 pub use self::early_end::{AFTER_FAILURE, early_end};
+#[doc(hidden)]
+pub use self::no_fsync::NoFsync;
 // Earlier names of the items in `crate::known`.
 pub use crate::known::{
     Failure as Shown, Frequency as Often, KnownBug as Bug, PRECONDITIONS as CAUSES,

@@ -325,6 +325,36 @@ fn a_failure_after_a_skipped_function_is_not_offered_to_etcd() {
 }
 
 #[test]
+fn a_failure_of_only_the_scenarios_limits_is_not_offered_to_etcd() {
+    use checker::verdict::{Guarantee, Verdict};
+
+    let mut made = synthetic::defrag_crash();
+    let checks = &mut made.judgement.checks;
+    checks.retain(|check| check.verdict == Verdict::Violated);
+    checks.truncate(1);
+    checks[0].guarantee = Guarantee::Limits;
+    assert!(!made.html().contains("Report it to etcd"));
+}
+
+#[test]
+fn data_lost_without_fsync_is_blamed_on_the_flag_and_not_offered_to_etcd() {
+    use checker::history::{Effect, EffectKind, ObservationRecord};
+
+    let mut made = synthetic::defrag_crash();
+    let lost = EffectKind::LostPower {
+        names: None,
+        data: None,
+    };
+    for effect in [EffectKind::SkipsFsync, lost] {
+        let record = ObservationRecord::Effect(Effect::new(0, "m2", effect));
+        made.recorded.observations.list.insert(0, record);
+    }
+    let html = made.html();
+    assert!(html.contains("Expected with --unsafe-no-fsync: m2 lost power"));
+    assert!(!html.contains("Report it to etcd") && !html.contains("Matches no known bug"));
+}
+
+#[test]
 fn a_summary_has_only_the_warnings_that_bear_on_the_violation() {
     for (message, is_in_summary) in [
         ("raft rejected a configuration change", false),

@@ -110,6 +110,8 @@ pub enum EffectKind {
     },
     /// The member sent a ReadIndex request again, since it got no response in time.
     RetriedReadIndex,
+    /// The member's process has `--unsafe-no-fsync`, whether or not the plan passes it.
+    SkipsFsync,
 
     /// An effect of a newer format.
     #[serde(other)]

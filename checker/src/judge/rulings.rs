@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use super::excuses::{self, Cause};
+use super::no_fsync::NoFsync;
 use super::rest::{Owner, Rest};
 use crate::known::{self, Attribution, BugCause, Excuse, KnownBug, Rejudged, Unmatched, Violation};
 use crate::run::Run;
@@ -60,9 +61,13 @@ pub(super) fn rule(
         Owner::Bug(cause) => Some(cause),
         Owner::Injected(_) => None,
     };
+    let no_fsync = NoFsync::of(run);
+    let is_unsynced =
+        |violation: &Violation<'_>| no_fsync.explains(violation.guarantee, violation.finding);
     // A failed expectation of a damaged member may still match the signature of another bug.
     let attributions = known::attribute(run, violations, bugs, |violation| {
-        violation.rejudged == Rejudged::Gone && bug_of_damage(violation).is_some()
+        is_unsynced(violation)
+            || violation.rejudged == Rejudged::Gone && bug_of_damage(violation).is_some()
     });
     let cases: Vec<_> = violations.iter().zip(&attributions).collect();
     let excuses = gather_excuses(run, &cases, rest, needs_dropped_write);
@@ -82,7 +87,9 @@ pub(super) fn rule(
             Attribution::Candidates(candidates) => Some(Unmatched {
                 violation,
                 candidates,
-                has_excuse: excuse_for(violation).is_some() || bug_of_damage(violation).is_some(),
+                has_excuse: is_unsynced(violation)
+                    || excuse_for(violation).is_some()
+                    || bug_of_damage(violation).is_some(),
             }),
         })
         .collect();
@@ -95,6 +102,14 @@ pub(super) fn rule(
     let undoing = excuses::of_undone_writes(run);
     let mut set_aside = BTreeSet::new();
     for (violation, attribution) in cases {
+        if is_unsynced(violation) {
+            let excuse = excuse_for(violation).cloned();
+            rulings.new += u64::from(excuse.is_none());
+            rulings
+                .each
+                .push(excuse.map_or(Ruling::New(Vec::new()), Ruling::SetAside));
+            continue;
+        }
         if let (Some(cause), Attribution::Candidates(_)) = (bug_of_damage(violation), attribution) {
             rulings.has_damaged_member = true;
             let ruling = rulings.attribute(violation, cause);

@@ -29,6 +29,7 @@ use self::compaction::{
     compacted_delete, compacted_past, compacted_rewrite, compaction_before, deletes,
     interrupted_compaction, killed_in_compaction, rewritten,
 };
+pub(crate) use self::crash_states::loses_power;
 use self::defragmentation::defragmented_behind;
 pub(super) use self::effects::all as all_effects;
 pub(crate) use self::effects::select_effects;

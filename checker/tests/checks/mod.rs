@@ -20,6 +20,7 @@ mod load;
 mod locks;
 mod machine;
 mod membership;
+mod no_fsync;
 mod permitted;
 mod process_stays_up;
 mod quota;

@@ -7,7 +7,7 @@ use scenarios::plan::{Act, Action, Plan, StoreKind};
 
 use super::{context, crash_states, describe, proof};
 use crate::recorded::Recorded;
-use crate::story::{RaftStates, Story};
+use crate::story::{RaftStates, Story, own_doing};
 use crate::terminal::{Limits, write_story};
 use crate::text::fit_list;
 use crate::{Text, clip, clock, document};
@@ -179,7 +179,7 @@ fn again(recorded: &Recorded<'_>, story: &Story) -> Markup {
 /// The URL of a prefilled issue, if the violation may be a new bug of etcd.
 fn new_issue(recorded: &Recorded<'_>, story: &Story) -> Option<String> {
     let plan = recorded.report.plan;
-    let is_new = recorded.report.judgement.broken().next().is_some() && story.bugs.is_empty();
+    let is_new = story.bugs.is_empty() && !own_doing::unexplained(&recorded.report).is_empty();
     (plan.store.kind == StoreKind::Etcd && is_new && !alters_code(plan)).then(|| {
         let encode =
             |text: &str, max| document::url_encode(&String::from_iter(text.chars().take(max)));

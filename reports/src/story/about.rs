@@ -11,6 +11,7 @@ use checker::verdict::{CheckReport, Exit, Finding, FindingKind, Guarantee, Judge
 use scenarios::bugs;
 
 use super::guarantees::violations;
+use super::own_doing::blame_no_fsync;
 use super::proof::user_of;
 use super::requests::SHORT;
 use super::sentence::{changed, has_corrupt_alarm, leading};
@@ -324,6 +325,9 @@ pub(super) fn fix(report: &Report<'_>) -> (String, Vec<Bug>) {
     let judgement = &*focus::without_other_bugs(report.judgement);
     if judgement.broken().next().is_none() {
         return (String::new(), Vec::new());
+    }
+    if let Some(text) = blame_no_fsync(report, judgement) {
+        return (text, Vec::new());
     }
     let planted = report.plan.planted.as_ref();
     let planted = planted.map(|planted| bug(report, &bugs::named(&planted.issue)));

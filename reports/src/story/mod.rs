@@ -30,6 +30,7 @@ mod gaps;
 mod guarantees;
 pub(crate) mod imported;
 mod observed;
+pub(crate) mod own_doing;
 mod proof;
 mod raft;
 mod requests;

@@ -13,7 +13,7 @@ pub(super) fn window<'a>(run: &Run<'a>, finding: &Finding) -> Option<&'a CrashWi
 }
 
 /// Whether the window's reported crash, or the one before it, is more than a kill.
-pub(super) fn loses_power(window: &CrashWindow) -> bool {
+pub(crate) fn loses_power(window: &CrashWindow) -> bool {
     let earlier = window.first_crash.iter().map(|(crash, _)| crash);
     let mut crashes = window.crashes.first().into_iter().chain(earlier);
     crashes.any(|crash| crash != "kill")

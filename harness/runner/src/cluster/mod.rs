@@ -32,6 +32,7 @@ mod listeners;
 pub(crate) mod logs;
 mod member;
 mod membership;
+mod no_fsync;
 mod points;
 mod processes;
 mod reach;
@@ -433,6 +434,7 @@ impl Cluster {
 
     /// Notes that the member has served a request, which proves that it has used its disk and its peer links.
     pub(crate) async fn mark_served(&self, name: &str) -> anyhow::Result<()> {
+        self.record_skipped_fsync(name).await?;
         let process = {
             let mut members = self.inner.members.lock().await;
             let Some(member) = members.get_mut(name) else {

@@ -75,10 +75,7 @@ impl<'a> Reader<'a> {
             .map(|at| (at, "the history is too long".to_owned()));
         Self {
             timeline: Timeline::new(history, plan.cluster.crash_model),
-            never_syncs: plan
-                .cluster
-                .flag_sets()
-                .any(|flags| flags.is_on("unsafe-no-fsync")),
+            never_syncs: plan.cluster.flag_sets().any(|flags| flags.skips_fsync()),
             plan,
             recordings,
             logs: Logs::default(),
@@ -360,12 +357,7 @@ impl<'a> Reader<'a> {
 
     /// Whether a member syncs its files. If not, it can survive only a kill.
     fn syncs(&self, member: &str) -> bool {
-        !self.never_syncs
-            || !self
-                .plan
-                .cluster
-                .parsed_flags_of(member)
-                .is_on("unsafe-no-fsync")
+        !self.never_syncs || !self.plan.cluster.parsed_flags_of(member).skips_fsync()
     }
 
     fn add_message(&mut self, process: &Process, at: u64, message: &Message, wal: &MemberWal) {
