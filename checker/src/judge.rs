@@ -119,7 +119,7 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
     majority::withdraw_doubtful_blame(run, &mut reports);
     let gap = unfinished(run)
         .or_else(|| mixed_restore::gap(run, &reports))
-        .or_else(|| unmet_plan(run));
+        .or_else(|| unmet_plan(run, &options.tests));
     judge_reports(run, options, &reports, gap.as_ref(), needs_dropped_write)
 }
 
@@ -412,11 +412,12 @@ fn unfinished(run: &Run<'_>) -> Option<RunGap> {
 }
 
 /// The gap of a run that did not carry out its plan.
-fn unmet_plan(run: &Run<'_>) -> Option<RunGap> {
+fn unmet_plan(run: &Run<'_>, tests: &[Guarantee]) -> Option<RunGap> {
     let exhaustion = run.exhaustion().first().map(Finding::of_exhaustion);
     let reasons: Vec<_> = exhaustion
         .into_iter()
         .chain(planned::missing(run))
+        .chain(checks::find_untested_requests(run, tests))
         .collect();
     (!reasons.is_empty()).then_some(RunGap {
         summary: "holds, but not everything that the plan requires happened",

@@ -2,11 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The revisions in a stopped member's database. A faulty member's list may be wrong, so the checker takes it only as a hint.
+/// The revisions in a stopped member's database. A faulty member's list may be wrong, so the search for an order takes it only as a hint.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct StoredRevisions {
-    /// The revision of the first digest.
+    /// The revision of the first digest. In an empty list, it is 0 unless the database was compacted.
     pub first: i64,
     /// For each of consecutive revisions, the [digest](Self::digest) of its first change.
     pub digests: Vec<u32>,

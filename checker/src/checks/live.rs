@@ -1,4 +1,5 @@
-//! Live: after healing, every voter serves again and every member catches up.
+//! Live: after healing, every voter serves again and every member catches up. Before that, no kind of request
+//! [always fails](super::request_kinds) on a healthy cluster.
 //!
 //! Evidence: [`Purpose::LivenessWrite`] and [`Purpose::LivenessRead`] on each voter and [`Purpose::LivenessCatchUp`] on
 //! each member, within [`LIMIT_NS`] of the start of [`Phase::Liveness`].
@@ -42,6 +43,7 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     let roster = run.judged_roster();
     add_hangs(run, findings);
     add_repeated_deadlocks(run, findings);
+    super::request_kinds::add_violations(run, findings);
     if run.ends_unhealed() {
         return if findings.has_violation() {
             findings.finish(String::new(), &[])

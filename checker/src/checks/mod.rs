@@ -25,8 +25,11 @@ mod watch;
 pub(crate) mod allowed;
 mod at_rest;
 mod findings;
+mod request_kinds;
 mod served;
 
+#[doc(hidden)]
+pub use self::converges::why_removed_members_are_uncompared;
 use self::findings::Findings;
 pub(crate) use self::lease::{CarriedLeases, find_early_expiry};
 pub(crate) use self::locks::CarriedLocks;
@@ -36,6 +39,7 @@ pub(crate) use self::process_stays_up::describe_status;
 pub use self::process_stays_up::{fatal_message, site as crash_site, starts_stack};
 #[doc(hidden)]
 pub use self::recovers::crash_message;
+pub(crate) use self::request_kinds::find_untested_requests;
 pub(crate) use self::watch::CarriedWatches;
 use crate::run::{Requests, Run, State};
 pub use crate::verdict::Guarantee;

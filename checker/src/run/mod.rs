@@ -320,6 +320,11 @@ impl<'a> Run<'a> {
         self.client_events().next().is_some()
     }
 
+    /// Whether the clients' requests are those of a scenario's traffic, and not a hunt's or a user's program's.
+    pub(crate) fn has_planned_traffic(&self) -> bool {
+        self.about.clients && !self.conformance.is_hunt && !self.has_external_clients()
+    }
+
     /// Whether the run used a cluster that was already running. Others may write to it and restart its members.
     pub fn shares_cluster(&self) -> bool {
         let mut observations = self.recorded.observations.list.iter();

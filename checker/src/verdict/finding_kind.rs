@@ -253,6 +253,9 @@ finding_kinds! {
     "Consistency of auth" {
         TokenRejected "token-rejected" "a member rejects the tokens that it has just issued";
     }
+    "Liveness" {
+        NeverSucceeds "never-succeeds" "a kind of request keeps failing on members that serve writes, and never succeeds";
+    }
 }
 
 impl FindingKind {

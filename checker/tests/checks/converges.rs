@@ -306,7 +306,7 @@ fn member_that_is_still_applying_is_inconclusive() {
 }
 
 #[test]
-fn learners_may_reject_hash_requests_and_removed_members_are_ignored() {
+fn learners_may_reject_hash_requests_and_removed_members_may_lag() {
     let mut sim = Sim::new();
     sim.learners.insert("m3");
     sim.membership();

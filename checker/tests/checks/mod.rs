@@ -26,6 +26,8 @@ mod process_stays_up;
 mod quota;
 mod recovers;
 mod refused_has_no_effect;
+mod removed;
+mod request_kinds;
 mod revocations;
 mod segmented;
 mod serializable;

@@ -16,8 +16,10 @@ use checker::history::{self, Asked, Bytes, KeyValue, Purpose, Response, TxnOp};
 use checker::run::{Class, Op};
 use checker::verdict::Finding;
 
+use super::blame::involved_members;
 use super::proof::{Proof, REQUESTS_MAX, Request, asked, of_op};
 use super::requests::{Focus, SHORT, value};
+use super::violation::removed_member;
 use crate::recorded::Recorded;
 
 /// What the harness found by comparing the members' databases with a replay of the WAL.
@@ -49,6 +51,9 @@ pub(super) fn prove(
     odd: &[String],
     databases: &DatabaseEvidence,
 ) -> Option<Proof> {
+    if let Some(member) = removed_member(recorded, finding) {
+        return in_removed_database(recorded, finding, member, odd);
+    }
     let history = KeyHistory::new(&recorded.run.ops, odd);
     let lacking = || history.first_wrong_read(KeyHistory::lacks_write);
     let renumbered = || history.first_wrong_read(KeyHistory::has_other_revision);
@@ -72,6 +77,42 @@ pub(super) fn prove(
         .or_else(|| history.lacks_key(recorded))
         .or_else(|| if is_ahead { lacking() } else { renumbered() })
         .or_else(|| history.compare_final_values(recorded))
+}
+
+/// Shows the first revision at which a removed member's database differs, and the write that the others have there.
+fn in_removed_database(
+    recorded: &Recorded<'_>,
+    finding: &Finding,
+    member: &str,
+    odd: &[String],
+) -> Option<Proof> {
+    let revision = *finding.revisions.first()?;
+    let removed_at = finding.at?;
+    let involved = involved_members(recorded, finding);
+    let mut ops = recorded.run.ops.iter();
+    let write = ops.find_map(|op| {
+        let is_other = op.member != member && involved.iter().any(|name| name == op.member);
+        if !is_other || op.revision() != Some(revision) {
+            return None;
+        }
+        let (key, _) = *changes(op).first()?;
+        Some(numbered_write(op, key))
+    });
+    let stored = Request {
+        member: member.to_owned(),
+        from: removed_at,
+        until: Some(removed_at),
+        text: format!("its database has another write at revision {revision}"),
+        odd: odd.iter().any(|name| name == member),
+        operation: None,
+    };
+    let lead = format!(
+        "A revision is the same write on every member, but {member} stored another one as revision {revision}."
+    );
+    Some(Proof::new(
+        lead,
+        write.into_iter().chain([stored]).collect(),
+    ))
 }
 
 /// The writes of a run, by key.

@@ -48,6 +48,9 @@ pub(super) fn of_records(report: &Report<'_>) -> Vec<String> {
             gaps.push(format!("{kind} (never succeeded)"));
         }
     }
+    for why in checker::checks::why_removed_members_are_uncompared(run) {
+        gaps.push(format!("the data of removed members ({why})"));
+    }
     for record in &run.recorded.observations.list {
         if let ObservationRecord::NeverHeld { functions, .. } = record {
             gaps.push(describe_never_held(functions));

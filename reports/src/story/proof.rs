@@ -436,6 +436,9 @@ fn lead(recorded: &Recorded<'_>, guarantee: Guarantee, finding: &Finding) -> Str
             _ => return printable(finding.rule()),
         },
         Guarantee::RefusedHasNoEffect => "A rejected request must have no effect, yet:",
+        Guarantee::Live if kind == Some(FindingKind::NeverSucceeds) => {
+            "A member that serves writes must also respond to other requests, yet:"
+        }
         Guarantee::Live if recorded.run.about.undisturbed => {
             "The last attempt after traffic had ended:"
         }

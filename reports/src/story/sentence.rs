@@ -11,7 +11,7 @@ use super::blame::involved_members;
 use super::guarantees::violations;
 use super::proof::user_of;
 use super::revocation::Revocation;
-use super::violation::{Violation, is_different_data};
+use super::violation::{Violation, is_different_data, removed_member};
 use crate::capital;
 use crate::focus;
 use crate::recorded::Recorded;
@@ -104,6 +104,10 @@ fn of_kind(
         Guarantee::Live if matches!(kind, FindingKind::StartupHang | FindingKind::ShutdownHang) => {
             None
         }
+        Guarantee::Live if kind == FindingKind::NeverSucceeds => Some(format!(
+            "No {} request succeeded, although the cluster served writes.",
+            printable(&finding.kind.as_ref()?.request)
+        )),
         Guarantee::Live => not_recovered(recorded, check),
         Guarantee::AuthConsistent => auth(recorded, finding),
         Guarantee::Converges => differ(recorded, violation, kind),
@@ -325,7 +329,12 @@ fn differ(recorded: &Recorded<'_>, violation: &Violation<'_>, kind: FindingKind)
     let odd = and(&violation.odd);
     let has = verb(violation.odd.len(), "has", "have");
     let is = verb(violation.odd.len(), "is", "are");
+    let is_removed =
+        removed_member(recorded, finding).is_some_and(|member| violation.odd == [member]);
     Some(match kind {
+        FindingKind::Revision | FindingKind::Content if is_removed => {
+            format!("{odd} had different data from {others} when it was removed.")
+        }
         FindingKind::Revision | FindingKind::Content => {
             format!("{odd} {has} different data from {others}.")
         }

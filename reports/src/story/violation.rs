@@ -140,6 +140,15 @@ pub(super) fn is_different_data(guarantee: Guarantee, finding: &Finding) -> bool
         )
 }
 
+/// The removed member, if a finding about different data compares its database with the final members.
+pub(super) fn removed_member<'f>(recorded: &Recorded<'_>, finding: &'f Finding) -> Option<&'f str> {
+    let [member] = finding.members.as_slice() else {
+        return None;
+    };
+    let removed = recorded.run.roster().removed;
+    removed.contains_key(member.as_str()).then_some(member)
+}
+
 /// Prefers different data to the different hashes that follow from it. A finding about revisions cites every member that
 /// it compares, whereas one about contents cites only two. If all members differ, it prefers the first that was damaged.
 fn plainest_form<'a>(

@@ -1,7 +1,8 @@
 //! Converges: after healing and quiet, every member holds the same revision, hash and content.
 //!
 //! Evidence: [`Purpose::ConvergenceStatus`] (the last two rounds that queried every member), `ConvergenceHash` and
-//! `ConvergenceContent`. Removed members are ignored. Learners reject HashKV, so their hashes are not compared.
+//! `ConvergenceContent`. Learners reject HashKV, so their hashes are not compared. [`removed`] members are compared by
+//! their databases.
 //!
 //! Status does not read the applied index and the revision atomically, so a member counts as settled only if both were
 //! the same in two rounds. Members are compared only at the same applied index or the same revision, since each of
@@ -13,9 +14,11 @@
 
 mod content;
 mod hash;
+mod removed;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use self::removed::why_removed_members_are_uncompared;
 use super::at_rest::{FinalReads, SettledMember, StatusRounds, UNREAD_AT_BOUNDARY};
 use super::findings::{Findings, Rule};
 use crate::history::words::{and, count, ms, timestamp, verb};
@@ -43,6 +46,7 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
         return findings.finish(String::new(), &[]);
     }
     if members.len() == 1 {
+        removed::compare(run, findings);
         return findings
             .not_run("the final cluster has only one member, so there is nothing to compare");
     }
@@ -78,6 +82,7 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     }
     findings.judged(contents.serializable.len().min(compared.len()), "member");
     content::compare(&quiet, &contents, findings);
+    removed::compare(run, findings);
 
     if findings.has_violation() {
         findings.remark(corruption_alarm_remark(run));

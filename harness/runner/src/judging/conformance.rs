@@ -15,6 +15,7 @@ pub(super) fn of(plan: &Plan) -> Conformance {
     if plan.store.kind == StoreKind::Etcd {
         conformance.release.clone_from(&plan.store.version);
     }
+    conformance.is_hunt = plan.is_hunt();
     conformance.has_own_command = plan.may_have_other_flags();
     conformance.flags = passed_flags(plan, plan.flags());
     for own in &plan.cluster.member_settings {

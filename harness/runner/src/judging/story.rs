@@ -61,7 +61,11 @@ pub(super) fn read(
         .filter(|check| check.guarantee == Guarantee::Live)
         .flat_map(|check| &check.findings);
     if violates(report.judgement, &[Guarantee::Live])
-        && outages.any(|outage| outage.kind.is_some() && !outage.facts.follows_violation)
+        && outages.any(|outage| {
+            outage.kind.is_some()
+                && outage.finding_kind() != Some(checker::verdict::FindingKind::NeverSucceeds)
+                && !outage.facts.follows_violation
+        })
     {
         story.raft = super::raft_states::read(run_of(dir).unwrap_or(dir), report.run);
     }
@@ -108,8 +112,15 @@ fn may_be_explained_by_data(judgement: &Judgement) -> bool {
 
 /// Inspects the data directories of the final and the faulty members. Those of removed members are outdated by design.
 fn inspect_members(dir: &Path, report: &Report<'_>, story: &Story) -> Option<Inspection> {
+    let checks = report.judgement.checks.iter();
+    let diverged = checks
+        .filter(|check| check.guarantee == Guarantee::Converges)
+        .flat_map(|check| &check.findings)
+        .filter(|finding| finding.kind.is_some())
+        .flat_map(|finding| &finding.members);
+    let named: Vec<_> = story.odd.iter().chain(diverged).collect();
     let removed = report.run.roster().removed.into_keys();
-    let excluded = Vec::from_iter(removed.filter(|name| !story.odd.iter().any(|odd| odd == name)));
+    let excluded = Vec::from_iter(removed.filter(|name| named.iter().all(|other| other != name)));
     // After a swap, the members need not run the plan's first release.
     let plan = report.plan;
     let release = if plan.swaps.is_empty() {

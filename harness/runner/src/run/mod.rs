@@ -345,7 +345,7 @@ async fn drive<T>(
     stop_members(cluster).await?;
     let result = result?;
     cluster.record_fatal_lines().await?;
-    stored_revisions::record(&cluster.options().dir, admin.recorder()).await?;
+    stored_revisions::record(cluster, admin.recorder()).await?;
     crash::check(admin, plan, &cluster.options().dir, &|text| {
         progress.now(text)
     })

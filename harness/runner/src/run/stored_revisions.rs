@@ -1,5 +1,5 @@
 //! Records the revisions in stopped members' databases, from which the checker learns where writes without a response
-//! took effect.
+//! took effect, and whether removed members had diverged.
 
 use std::path::Path;
 
@@ -7,15 +7,27 @@ use checker::history::{Effect, EffectKind, ObservationRecord, StoredRevisions};
 use client::recorder::Recorder;
 use datadir::{Database, Member};
 
+use crate::cluster::Cluster;
 use crate::judging::member_dirs;
 
 /// A larger database is not read, so that the time and the size of the record do not grow with the data.
 const DATABASE_BYTES_MAX: u64 = 32 << 20;
 
-/// Records each distinct list once. `dir` is the run directory.
-pub(super) async fn record(dir: &Path, recorder: &Recorder) -> anyhow::Result<()> {
-    let dir = dir.to_owned();
-    for (name, list) in tokio::task::spawn_blocking(move || read_all(&dir)).await? {
+/// Records every member's list if a member was removed, since they are then compared. Otherwise the lists are only hints,
+/// and each distinct one is recorded once.
+pub(super) async fn record(cluster: &Cluster, recorder: &Recorder) -> anyhow::Result<()> {
+    let dir = cluster.options().dir.clone();
+    let mut has_removed_member = false;
+    for (name, _) in member_dirs(&dir) {
+        has_removed_member |= cluster.was_removed(&name).await;
+    }
+    let lists = tokio::task::spawn_blocking(move || read_all(&dir)).await?;
+    let lists = if has_removed_member {
+        lists
+    } else {
+        distinct(lists)
+    };
+    for (name, list) in lists {
         let kind = EffectKind::StoredRevisions(list);
         let effect = Effect::new(recorder.clock().now(), &name, kind);
         recorder.observe(ObservationRecord::Effect(effect)).await?;
@@ -23,20 +35,25 @@ pub(super) async fn record(dir: &Path, recorder: &Recorder) -> anyhow::Result<()
     Ok(())
 }
 
-/// Each distinct list, with the first member that has it.
+/// The list of each member whose database can be read. `dir` is the run directory.
 fn read_all(dir: &Path) -> Vec<(String, StoredRevisions)> {
+    let dirs = member_dirs(dir).into_iter();
+    dirs.filter_map(|(name, member_dir)| Some((name, read(&member_dir.join("data"))?)))
+        .collect()
+}
+
+/// Each distinct list that is not empty, with the first member that has it.
+fn distinct(all: Vec<(String, StoredRevisions)>) -> Vec<(String, StoredRevisions)> {
     let mut lists = Vec::new();
-    for (name, member_dir) in member_dirs(dir) {
-        if let Some(list) = read(&member_dir.join("data"))
-            && lists.iter().all(|(_, other)| *other != list)
-        {
+    for (name, list) in all {
+        if !list.digests.is_empty() && lists.iter().all(|(_, other)| *other != list) {
             lists.push((name, list));
         }
     }
     lists
 }
 
-/// The revisions since the last compaction, up to the first that is missing or damaged. `None` if there are none, or if
+/// The revisions since the last compaction, up to the first that is missing or damaged. `None` if
 /// the database is not etcd's or is too large.
 fn read(data: &Path) -> Option<StoredRevisions> {
     let database = Database::find(data).ok()?;
@@ -46,6 +63,9 @@ fn read(data: &Path) -> Option<StoredRevisions> {
     let member = Member::from_database(database).ok()?;
     let rows = member.revisions().ok()?.map_while(Result::ok);
     let mut list = StoredRevisions::default();
+    if member.meta.compacted() > 0 {
+        list.first = member.meta.compacted().saturating_add(1);
+    }
     for row in rows.filter(|row| row.main > member.meta.compacted() && row.sub == 0) {
         if list.digests.is_empty() {
             list.first = row.main;
@@ -61,7 +81,7 @@ fn read(data: &Path) -> Option<StoredRevisions> {
         };
         list.digests.push(StoredRevisions::digest(&kv.key, value));
     }
-    (!list.digests.is_empty()).then_some(list)
+    Some(list)
 }
 
 #[cfg(test)]
@@ -112,7 +132,9 @@ mod tests {
         write_member(run.path(), "m3", &sound);
         std::fs::create_dir(run.path().join("members/m4")).unwrap();
 
-        let lists = read_all(run.path());
+        let all = read_all(run.path());
+        assert_eq!(all.len(), 3);
+        let lists = distinct(all);
         let lists = lists
             .iter()
             .map(|(name, list)| (name.as_str(), list.first, list.digests.clone()));

@@ -7,7 +7,7 @@ mod records;
 
 use checker::history::LogLine;
 use checker::history::words::and;
-use checker::verdict::Guarantee;
+use checker::verdict::{FindingKind, Guarantee};
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::logged::shorten_paths;
@@ -153,7 +153,11 @@ impl Story {
     /// The members' Raft state, unless a crash already explains why the cluster did not recover.
     pub(crate) fn telling_raft_states(&self) -> Option<&crate::RaftStates> {
         match (&self.proof, &self.context) {
-            (None, Some(context)) if context.symptom == symptom(Guarantee::ProcessStaysUp) => None,
+            (None, Some(context))
+                if context.symptom == symptom(Guarantee::ProcessStaysUp, None) =>
+            {
+                None
+            }
             _ => self.raft.as_ref(),
         }
     }
@@ -197,7 +201,9 @@ fn is_told(event: &ContextEvent, about: &str) -> bool {
 
 fn describe(recorded: &Recorded<'_>, violation: &Violation<'_>, files: &MemberFiles) -> Context {
     let check = violation.check;
-    let is_liveness = check.guarantee == Guarantee::Live;
+    let kind = violation.finding.finding_kind();
+    let is_liveness =
+        check.guarantee == Guarantee::Live && kind != Some(FindingKind::NeverSucceeds);
     let named = &violation.members;
     let mut members = recorded.members.clone();
     members.retain(|member| named.is_empty() || named.iter().any(|name| name == member));
@@ -235,7 +241,7 @@ fn describe(recorded: &Recorded<'_>, violation: &Violation<'_>, files: &MemberFi
         heading: heading(recorded, violation, &focus),
         at,
         symptom: dated
-            .map_or("the end of the run", |_| symptom(check.guarantee))
+            .map_or("the end of the run", |_| symptom(check.guarantee, kind))
             .into(),
         events,
         states: Vec::from_iter(statuses.iter().map(|status| status.describe(at))),
@@ -260,8 +266,11 @@ fn heading(recorded: &Recorded<'_>, violation: &Violation<'_>, focus: &Focus<'_>
     }
 }
 
-fn symptom(guarantee: Guarantee) -> &'static str {
+fn symptom(guarantee: Guarantee, kind: Option<FindingKind>) -> &'static str {
     match guarantee {
+        Guarantee::Live if kind == Some(FindingKind::NeverSucceeds) => {
+            "the first failure on a healthy member"
+        }
         Guarantee::Live => "the outage was first observed",
         Guarantee::ProcessStaysUp => "the process failed",
         Guarantee::Recovers => "a crash would have left a bad state",

@@ -1,0 +1,112 @@
+//! Removed members are compared by the revisions in their databases.
+
+use checker::checks::{self, why_removed_members_are_uncompared};
+use checker::history::{
+    Effect, EffectKind, FileChange, FileEvent, ObservationRecord, StoredRevisions,
+};
+use checker::run::{About, Conformance, Recorded, Run};
+use checker::verdict::Guarantee::Converges;
+use checker::verdict::Verdict::{Holds, Violated};
+use testkit::cluster::Sim;
+
+use crate::checks::{expect, says, step_records, strict_violations};
+
+/// The values of the key `k` from revision 2 on.
+const WRITTEN: &str = "abcdef";
+
+/// A run that writes [`WRITTEN`] and removes m3. Each database has a first revision and its values.
+fn with_databases(databases: &[(&str, i64, &str)]) -> Recorded {
+    let mut sim = Sim::new();
+    for value in WRITTEN.chars() {
+        sim.put("m1", "k", &value.to_string());
+    }
+    sim.stores.remove("m3");
+    sim.membership();
+    let mut records = sim.finish();
+    for (member, first, values) in databases {
+        let mut list = StoredRevisions::default();
+        list.first = *first;
+        let digest = |value| StoredRevisions::digest(b"k", Some(&[value]));
+        list.digests = values.bytes().map(digest).collect();
+        let effect = Effect::new(u64::MAX, member, EffectKind::StoredRevisions(list));
+        let observations = &mut records.observations.list;
+        observations.push(ObservationRecord::Effect(effect));
+    }
+    records
+}
+
+fn with_removed(first: i64, values: &str) -> Recorded {
+    with_databases(&[
+        ("m1", 2, WRITTEN),
+        ("m2", 4, &WRITTEN[2..]),
+        ("m3", first, values),
+    ])
+}
+
+fn uncompared(records: &Recorded) -> Vec<&'static str> {
+    why_removed_members_are_uncompared(&Run::of(records, About::default()))
+}
+
+#[test]
+fn a_removed_member_may_stop_and_compact_at_any_revision() {
+    for (first, values) in [(2, "abcdef"), (2, "ab"), (5, "de"), (0, "")] {
+        let records = with_removed(first, values);
+        expect(&records, Converges, Holds);
+        assert_eq!(uncompared(&records), [""; 0]);
+    }
+}
+
+#[test]
+fn a_removed_member_with_another_write_has_diverged() {
+    for (values, kind) in [
+        ("abde", "revision behind"),
+        ("abbcd", "revision ahead"),
+        ("abxd", "content"),
+        ("abx", "revision apart"),
+    ] {
+        let records = with_removed(2, values);
+        let report = expect(&records, Converges, Violated);
+        says(&report, &["m3, which was removed", "4 than m1 and m2"]);
+        assert_eq!(report.findings[0].odd, ["m3"]);
+        assert_eq!(strict_violations(&records, Converges), [kind]);
+    }
+}
+
+#[test]
+fn acknowledged_puts_stand_in_for_compacted_revisions() {
+    for (values, verdict) in [("abc", Holds), ("ac", Violated)] {
+        let records = with_databases(&[("m1", 7, "f"), ("m2", 7, "f"), ("m3", 2, values)]);
+        let about = About {
+            clients: true,
+            ..About::default()
+        };
+        let mut run = Run::of(&records, about);
+        run.conformance = Conformance::full();
+        assert_eq!(checks::one(&run, Converges).unwrap().verdict, verdict);
+        assert_eq!(why_removed_members_are_uncompared(&run), [""; 0]);
+    }
+}
+
+#[test]
+fn a_member_that_cannot_be_compared_is_a_gap() {
+    let mut forced = with_removed(2, "abx");
+    let step = step_records("force_new_cluster", 500_000_000, 600_000_000);
+    forced.faults.list.extend(step);
+    let mut damaged = with_removed(2, "abx");
+    let damage = FileEvent::new(1, "m3", FileChange::DamagedDatabase);
+    let observations = &mut damaged.observations.list;
+    observations.push(ObservationRecord::Files(damage));
+    for (records, why) in [
+        (with_databases(&[]), "the run has no record of the database"),
+        (
+            with_databases(&[("m1", 7, "f"), ("m3", 2, "ab")]),
+            "the final members have none of the revisions",
+        ),
+        (forced, "the cluster was replaced"),
+        (damaged, "a step altered members' files"),
+    ] {
+        let report = expect(&records, Converges, Holds);
+        assert!(report.summary.contains(why), "{}", report.summary);
+        assert_eq!(uncompared(&records), [why]);
+    }
+}
