@@ -16,8 +16,9 @@ use anyhow::{Context as _, anyhow};
 use failpoints::gofail::{Gofail, endpoint};
 use scenarios::plan::{Arm, Binding, StoreKind, StorePin};
 
+use super::launcher::launcher;
 use super::{functions, hold_time};
-use crate::system::capability::block_on_new_thread;
+use crate::system::capability::{Capability, block_on_new_thread};
 
 /// How long a binary may take to begin reading its configuration.
 const STARTUP_LIMIT: Duration = Duration::from_secs(30);
@@ -56,8 +57,8 @@ pub(crate) fn bind<'a>(
     if let (Binding::Point(_), Some(place)) = (binding, &arm.at)
         && hold_time(&arm.act) > Some(SLEEP_MAX)
         && store.kind == StoreKind::Etcd
-        && cfg!(target_arch = "x86_64")
         && functions::find_functions(arm, binary).is_ok()
+        && Capability::Symbols.probe_once(&launcher()).is_ok()
     {
         return Ok(Binding::Place(place));
     }
