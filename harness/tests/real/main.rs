@@ -41,6 +41,7 @@ mod overlapping;
 mod pairs;
 mod printed;
 mod recipes;
+mod regressions;
 mod replaced;
 mod reproduce;
 mod segments;

@@ -315,6 +315,9 @@ fn known_bug(judgement: &Judgement) -> Option<&'static bugs::Bug> {
     let ([known], 0) = (judgement.known.as_slice(), judgement.new) else {
         return None;
     };
+    if focus::regression(&judgement).is_some() {
+        return None;
+    }
     bugs::record().iter().find(|bug| bug.name() == known.issue)
 }
 
@@ -336,6 +339,14 @@ pub(super) fn fix(report: &Report<'_>) -> (String, Vec<Bug>) {
         .iter()
         .map(|known| bug(report, &known.issue));
     let known: Vec<_> = known.filter(|bug| Some(bug) != planted.as_ref()).collect();
+    if let Some(reason) = focus::regression(judgement)
+        && judgement.new == 0
+        && !known.is_empty()
+    {
+        let names: Vec<_> = known.iter().map(|bug| bug.name.as_str()).collect();
+        let text = format!("Treated as new: it resembles {}, but {reason}.", and(names));
+        return (text, known);
+    }
     let explained = judgement.new == 0 || !known.is_empty();
     let fixed = matching_fixed_bugs(report, judgement);
     let possible = judgement

@@ -2,16 +2,18 @@
 //!
 //! A run of the new build may also have bugs that the base build has, and one of those may rank first. So a comparison
 //! marks the violation that is the difference in a copy of the verdict, and renders the report from that copy. The mark
-//! is an option that names the guarantee; the violation is the first finding of that guarantee's check.
+//! is an option that names the guarantee; the violation is the first finding of that guarantee's check. Another
+//! mark says that the violation is a regression, although it has the evidence of a known bug.
 
 use std::borrow::Cow;
 
 use checker::known::{Failure, Target};
-use checker::verdict::{CheckReport, Finding, Judgement};
+use checker::verdict::{CheckReport, Exit, Finding, Judgement};
 
 use super::sentence::rank;
 
 const OPTION: &str = "headline";
+const REGRESSION: &str = "regression";
 
 /// A copy of `judgement` whose reports open on `finding`, which is one of its violations.
 pub fn on(judgement: &Judgement, finding: &Finding) -> Judgement {
@@ -47,6 +49,34 @@ pub fn on_target<'a>(judgement: &'a Judgement, target: &Target) -> Cow<'a, Judge
         Some(finding) => Cow::Owned(on(judgement, finding)),
         None => Cow::Borrowed(judgement),
     }
+}
+
+/// Like [`on`], for the most prominent violation of the known bug with this name. Unchanged if the verdict has none.
+pub fn on_bug<'a>(judgement: &'a Judgement, bug: &str) -> Cow<'a, Judgement> {
+    let mut wanted = Failure::of(judgement);
+    wanted.retain(|failure| failure.known == [bug]);
+    let target = Target {
+        wanted,
+        ..Target::default()
+    };
+    on_target(judgement, &target)
+}
+
+/// A copy of `judgement` whose reports say that its violation only resembles the known bugs. Other runs have shown
+/// that, and `reason` is a clause that says how.
+pub fn as_regression(judgement: &Judgement, reason: &str) -> Judgement {
+    let mut regression = judgement.clone();
+    regression.options.push((REGRESSION.into(), reason.into()));
+    if Exit::of(judgement.exit) == Exit::Known {
+        regression.exit = Exit::Violated.code();
+    }
+    regression
+}
+
+/// The reason that was passed to [`as_regression`].
+pub(super) fn regression(judgement: &Judgement) -> Option<&str> {
+    let mut options = judgement.options.iter();
+    options.find_map(|(name, reason)| (name == REGRESSION).then_some(reason.as_str()))
 }
 
 fn is_one_known_bug(failures: &[Failure]) -> bool {

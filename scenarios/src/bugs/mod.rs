@@ -77,6 +77,9 @@ pub struct Bug {
     /// The scenarios that reliably reproduce the bug when it is enabled in the embedded store, if they differ from
     /// `scenarios`. Required for a bug that no release has.
     switched_on: Option<Vec<String>>,
+    /// Whether the bug is a race that few runs lose, except in the scenarios that it lists.
+    #[serde(default)]
+    rare: bool,
     pub source: Source,
     /// A violation in one of the bug's scenarios is attributed to the bug only if it has one of these kinds of finding.
     #[serde(default)]
@@ -253,6 +256,13 @@ impl Bug {
         self.defect.is_some() || !self.shows.is_empty()
     }
 
+    /// Whether the bug cannot be the cause of a failure that most runs of this scenario have.
+    #[doc(hidden)]
+    pub fn is_rare_in(&self, scenario: &str) -> bool {
+        let mut listed = self.scenarios.iter().chain(&self.sometimes);
+        self.rare && listed.all(|name| name != scenario)
+    }
+
     /// The scenario that best reproduces the bug. `None` if no scenario does so often enough.
     pub fn shown_by(&self) -> Option<&str> {
         // A rare reproduction is enough if the bug has a signature, since a match is conclusive.
@@ -368,7 +378,7 @@ pub fn load(
                 source,
             })?;
         let mut reserved = bugs.clone();
-        reserved.retain(|bug| !bug.replaceable);
+        reserved.retain(|bug| !bug.replaceable && !bug.rare);
         let (mut users, mut messages) = (Vec::new(), Vec::new());
         for bug in read::parse_beside(&reserved, file, &text)? {
             let unknown = lint::unknown_values(bug.get_ref(), methods).into_iter();

@@ -49,6 +49,13 @@ impl StorePin {
         self.kind != StoreKind::Command && self.name.is_empty() && self.endpoints().is_none()
     }
 
+    /// Whether the store is a binary of the user's, and so may differ from the release whose version it reports.
+    #[doc(hidden)]
+    pub fn is_own_build(&self) -> bool {
+        let release = self.spec.trim_end_matches("+gofail").strip_prefix("etcd@");
+        self.kind != StoreKind::Embedded && release != Some(&self.version)
+    }
+
     /// The areas of the API in which the store must respond exactly as etcd does.
     pub fn conforming_areas(&self) -> &[ApiArea] {
         if self.is_started_directly() {

@@ -14,6 +14,8 @@ use crate::harm::Severity;
 use crate::id::DifferenceId;
 use crate::suspect::Suspect;
 
+const RARER_IN_BASE: &str = "the base build has it less often, or never";
+
 /// Orders violations as summaries do, the most prominent first.
 #[derive(PartialEq, PartialOrd)]
 struct Rank {
@@ -44,6 +46,10 @@ impl Stories {
         let Some(target) = target_of(suspect, &judgement, background) else {
             return Ok(None);
         };
+        let mut focused = focus::on_target(&judgement, &target).into_owned();
+        if status == Status::Confirmed {
+            focused = focus::as_regression(&focused, RARER_IN_BASE);
+        }
         let rank = Rank {
             is_accepted: status == Status::Accepted,
             status,
@@ -55,12 +61,12 @@ impl Stories {
             .get(dir)
             .is_some_and(|(id, headline)| *id != suspect.id && *headline <= rank)
         {
-            return judging::summarize(dir, &focus::on_target(&judgement, &target)).map(Some);
+            return judging::summarize(dir, &focused).map(Some);
         }
         self.headlines
             .insert(dir.to_owned(), (suspect.id.clone(), rank));
         judging::write_target(dir, &target)?;
-        judging::write_report(dir, &judgement).map(Some)
+        judging::write_report(dir, &focused).map(Some)
     }
 }
 

@@ -524,7 +524,7 @@ impl Suspect {
                     "breaks a limit".into()
                 };
                 let known = self.signal.known_bug.iter();
-                let known = String::from_iter(known.map(|bug| format!(" This is {bug}.")));
+                let known = String::from_iter(known.map(|bug| format!(" It resembles {bug}.")));
                 let loss = self
                     .signal
                     .origin

@@ -1,15 +1,17 @@
 //! Executes a suite's runs in parallel, and records the result of each.
 //!
 //! A new violation is never retried, because a later pass would not disprove it. An inconclusive scenario is retried
-//! alone, since a busy machine is the usual cause. A different bug does not make up for a missed one.
+//! alone, since a busy machine is the usual cause. A different bug does not make up for a missed one. On the user's own
+//! build, a scenario that has a rare bug is repeated, and fails if the failure has too high a rate of [`recurrence`].
 //!
 //! Each parallel run needs 512 MiB of free memory, and waits until the disk has 800 MiB for it. A known bug's run is
 //! kept without the members' data directories, so that the artifact stays small. The nightly suite extends one of each
 //! scenario's ten runs to three minutes, and spends the last third of `--for` on its hunt.
 
+mod recurrence;
 pub(crate) mod split;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -17,17 +19,20 @@ use checker::history::words::printable;
 use checker::verdict::{Exit, Guarantee};
 use indicatif::{ProgressBar, ProgressState, ProgressStyle};
 use reports::suite::{self, Control, Outcome as Rating, Run, Store, Suite};
-use reports::{Story, quoted};
+use reports::{Story, focus, quoted};
+use scenarios::bugs::Bug;
 use scenarios::combination::Combination;
 use scenarios::plan::{STAGES, StoreKind};
 use scenarios::{Overrides, Scenario, bugs};
 
+use self::recurrence::{Rate, Recurrence};
 use crate::campaign::combinations::Variation;
 use crate::campaign::exit_code::exit_of;
 use crate::campaign::running::{self, Running};
 use crate::campaign::shard::Shard;
 use crate::campaign::upload::Uploader;
 use crate::campaign::{Cell, Jobs, Outcome, PreparedRun, run, tidy, typed_time};
+use crate::judging;
 use crate::run::progress::{log_interval, spinner};
 use crate::run::{Interrupted, remove_data};
 use crate::subject::{self, EMBEDDED, Subject};
@@ -191,10 +196,81 @@ impl<'a> Work<'a> {
             self.board.all = self.board.finished + runs.len() as u64;
             self.execute(Jobs::These(1), runs, &can_repeat, save)?;
         }
+        for _ in 0..recurrence::ROUNDS_MAX {
+            let repetitions = self.repetitions().into_iter();
+            let runs: Vec<_> = repetitions
+                .map(|(number, index)| usual(number, index))
+                .collect();
+            self.board.all = self.board.finished + runs.len() as u64;
+            self.execute(jobs, runs, &can_repeat, save)?;
+        }
+        self.fail_frequent_bugs()?;
         self.board.bar.finish_and_clear();
         tidy(self.out, self.scenarios);
         for planned in &planned {
             tidy(self.out, planned.variation.mixed.as_slice());
+        }
+        Ok(())
+    }
+
+    /// How often each rare bug excuses a scenario on one of the user's own builds, with the index of that pair.
+    fn recurrences(&self) -> Vec<(usize, Recurrence)> {
+        let cells = self.suite.cells.iter().enumerate();
+        cells
+            .filter(|(_, cell)| {
+                cell.outcome == Rating::Known && self.subjects[cell.store].pin.is_own_build()
+            })
+            .flat_map(|(index, cell)| {
+                let all = Recurrence::all_of(cell).into_iter();
+                all.map(move |recurrence| (index, recurrence))
+            })
+            .collect()
+    }
+
+    /// The number and the pair of each run that is needed next to decide the rate of a rare bug. A job that fails anyway
+    /// needs none.
+    fn repetitions(&self) -> Vec<(u64, usize)> {
+        let cells = &self.suite.cells;
+        if self.suite.ended.is_some() || cells.iter().any(|cell| is_final_surprise(cell.outcome)) {
+            return Vec::new();
+        }
+        let mut runs = BTreeSet::new();
+        for (index, recurrence) in self.recurrences() {
+            match recurrence.rate() {
+                Rate::Rare => {}
+                Rate::Frequent => return Vec::new(),
+                Rate::Undecided(needed) => {
+                    let next = cells[index].runs.len();
+                    runs.extend((next..next + needed).map(|number| (number as u64, index)));
+                }
+            }
+        }
+        runs.into_iter().collect()
+    }
+
+    /// Turns the runs that a rare bug excuses too often into failures, and rewrites the report of the first.
+    fn fail_frequent_bugs(&mut self) -> anyhow::Result<()> {
+        for (index, recurrence) in self.recurrences() {
+            if recurrence.rate() != Rate::Frequent {
+                continue;
+            }
+            let cell = &mut self.suite.cells[index];
+            for run in &mut cell.runs {
+                if !recurrence::is_excused_by(run, recurrence.bug) {
+                    continue;
+                }
+                run.outcome = Rating::New;
+                run.exit = Exit::Violated.code();
+                run.story = None;
+                if let Some(dir) = run.dir.as_ref().map(|dir| self.out.join(dir)) {
+                    let verdict = judging::read_verdict(&dir)?;
+                    let verdict = focus::on_bug(&verdict, &recurrence.bug.name());
+                    let verdict = focus::as_regression(&verdict, &recurrence.describe());
+                    run.story = Some(judging::write_report(&dir, &verdict)?);
+                    self.uploader.send(&dir, &cell.scenario);
+                }
+            }
+            cell.outcome = suite::Cell::outcome_of(&cell.runs);
         }
         Ok(())
     }
@@ -281,7 +357,8 @@ impl<'a> Work<'a> {
     }
 
     /// Adds a run to the results of its scenario and store. Keeps the run directory only for a new violation, a harness
-    /// failure, an inconclusive run, or the first reproduction of a known bug.
+    /// failure, an inconclusive run, or the first reproduction of a known bug. A rare bug may yet fail the scenario on the
+    /// user's own build, so there each scenario keeps its first.
     fn record(
         &mut self,
         index: usize,
@@ -290,12 +367,24 @@ impl<'a> Work<'a> {
         save: &mut dyn FnMut(&Suite),
     ) -> anyhow::Result<()> {
         let mut run = to_result(&outcome, executed);
-        let mut bugs = outcome.story.iter().flat_map(|story| &story.bugs);
-        let is_first_of_bug =
-            run.has_only_known_bugs() && bugs.any(|bug| self.suite.run_of_bug(bug).is_none());
+        let bugs = match &outcome.story {
+            Some(story) if run.has_only_known_bugs() => story.bugs.as_slice(),
+            _ => &[],
+        };
+        let cell = &self.suite.cells[index];
+        let mut rare = Vec::new();
+        if executed.subject.pin.is_own_build() {
+            rare.extend(recurrence::rare_bugs(bugs, &cell.scenario));
+        }
+        let is_first_in_cell = |bug: &&Bug| {
+            let mut earlier = cell.runs.iter();
+            !earlier.any(|run| recurrence::is_excused_by(run, bug))
+        };
+        let is_first_of_bug = rare.iter().any(is_first_in_cell)
+            || bugs.iter().any(|bug| self.suite.run_of_bug(bug).is_none());
         let cell = &mut self.suite.cells[index];
         let has_stages = |story: &Story| cell.learns_stages_from(story);
-        if is_first_of_bug || outcome.story.as_ref().is_some_and(has_stages) {
+        if is_first_of_bug || !rare.is_empty() || outcome.story.as_ref().is_some_and(has_stages) {
             run.story.clone_from(&outcome.story);
         }
         let has_failed = is_final_surprise(run.outcome);

@@ -1,0 +1,170 @@
+//! A job fails on a regression, although it has the symptom of an unfixed bug.
+
+use std::os::unix::fs::PermissionsExt as _;
+
+use object::read::elf::ElfFile64;
+use object::{Endianness, Object as _, ObjectSegment as _};
+use serde_json::Value;
+
+use crate::support::{Gauntlet, text, write_script};
+
+/// Sets the registers of a Go function's first four results to zero, and returns.
+const RETURN_ZERO: &[u8] = b"\x31\xc0\x31\xdb\x31\xc9\x31\xff\xc3";
+
+/// Writes `./etcd`, a copy of etcd 3.7.5 in which one function does nothing.
+fn write_build_without(gauntlet: &Gauntlet, function: &str) {
+    let output = gauntlet.call(&["symbols", "etcd@3.7.5", function, "--json"]);
+    let listing: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let entry = listing["matches"][0]["entry"].as_str().unwrap();
+    let entry = u64::from_str_radix(entry.trim_start_matches("0x"), 16).unwrap();
+    let mut image = std::fs::read(listing["binary"].as_str().unwrap()).unwrap();
+    let elf = ElfFile64::<Endianness>::parse(image.as_slice()).unwrap();
+    let offset = elf.segments().find_map(|segment| {
+        let within = entry.checked_sub(segment.address())?;
+        (within < segment.size()).then_some(segment.file_range().0 + within)
+    });
+    let offset = usize::try_from(offset.unwrap()).unwrap();
+    image[offset..][..RETURN_ZERO.len()].copy_from_slice(RETURN_ZERO);
+    let path = gauntlet.out.path().join("etcd");
+    std::fs::write(&path, image).unwrap();
+    std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755)).unwrap();
+}
+
+/// Runs a job on `./etcd`. Returns its exit code, and its output on one line.
+fn job(gauntlet: &Gauntlet, arguments: &[&str]) -> (i32, String) {
+    let output = gauntlet.call(&[&["ci", "--store", "./etcd", "--seed", "11"], arguments].concat());
+    let printed = String::from_utf8_lossy(&output.stdout);
+    let words: Vec<_> = printed.split_whitespace().collect();
+    (output.status.code().unwrap(), words.join(" "))
+}
+
+fn write_scenario(gauntlet: &Gauntlet, fields: &str) {
+    let scenario = format!("name = 'mine'\ntitle = 'Mine'\n{fields}");
+    std::fs::write(gauntlet.out.path().join("mine.toml"), scenario).unwrap();
+}
+
+#[test]
+#[ignore = "needs etcd 3.7.5 and ptrace"]
+fn an_auth_store_that_is_never_recovered_fails_the_job() {
+    let gauntlet = Gauntlet::new();
+    write_build_without(&gauntlet, "auth.(*authStore).Recover");
+    let (code, printed) = job(&gauntlet, &["hold-snapshot-under-auth"]);
+    assert_eq!(code, 1, "{printed}");
+    assert!(printed.contains("exited unexpectedly"), "{printed}");
+}
+
+#[test]
+#[ignore = "needs etcd 3.7.5"]
+fn a_leader_that_is_never_demoted_fails_the_job() {
+    let gauntlet = Gauntlet::new();
+    write_build_without(&gauntlet, "lease.(*lessor).Demote");
+    write_scenario(
+        &gauntlet,
+        "step = [
+          { do = 'move_leader', after = '1500 ms', target = 'follower' },
+          { do = 'sleep', after = '5 s' },
+        ]
+        [traffic]
+        profile = 'writes'
+        clients = 2
+        rate = 20
+        lease_ttl = '2 s'
+        weights = { lease_grant = 5, lease_keep_alive = 60, put = 4, put_lease = 20 }",
+    );
+    let (code, printed) = job(&gauntlet, &["mine.toml"]);
+    assert_eq!(code, 1, "{printed}");
+    assert!(!printed.contains("resumed-leader-revokes"), "{printed}");
+}
+
+#[test]
+#[ignore = "needs etcd 3.7.5"]
+fn a_wal_without_entries_fails_the_job_after_a_snapshot() {
+    let gauntlet = Gauntlet::new();
+    write_build_without(&gauntlet, "wal.(*WAL).saveEntry");
+    write_scenario(
+        &gauntlet,
+        "step = [
+          { do = 'cut', after = '300 ms', target = 'follower', as = 'behind' },
+          { do = 'heal_network', when = { needs_snapshot = 'behind', within = '60 s' }, target = 'behind' },
+          { do = 'sleep', when = { log = 'applied snapshot', of = 'behind', within = '30 s' } },
+          { do = 'kill', when = { writes = 8 }, target = 'behind' },
+          { do = 'restart', target = 'behind', wait_ready = false },
+          { do = 'sleep', after = '1 s' },
+        ]
+        cluster = { peer_proxies = true, snapshot_count = 100, flags = ['--snapshot-catchup-entries=10'] }
+        traffic = { profile = 'writes', clients = 3, rate = 30, request_timeout = '300 ms' }",
+    );
+    let (code, printed) = job(&gauntlet, &["mine.toml"]);
+    assert_eq!(code, 1, "{printed}");
+    assert!(printed.contains("is out of range"), "{printed}");
+    assert!(!printed.contains("older-snapshot-last"), "{printed}");
+}
+
+/// Runs a job on a build that logs a listed bug's fatal line at its first `failures` starts. Also returns the number of runs.
+fn job_with_listed_failure(is_rare: bool, failures: usize) -> (Gauntlet, i32, String, usize) {
+    let gauntlet = Gauntlet::new();
+    let dir = gauntlet.out.path();
+    let script = format!(
+        r#"#!/bin/sh
+        for number in $(seq {failures}); do
+          case "$*" in *--data-dir*) ;; *) break ;; esac
+          if mkdir '{}/start-'$number 2> /dev/null; then
+            echo '{{"level":"fatal","msg":"lost a race"}}'
+            break
+          fi
+        done
+        exec '{}' store "$@""#,
+        dir.display(),
+        env!("CARGO_BIN_EXE_gauntlet")
+    );
+    write_script(&dir.join("etcd"), &script);
+    write_scenario(
+        &gauntlet,
+        "cluster.members = 1
+        traffic = { profile = 'writes', time = '100 ms', clients = 1, request_timeout = '30 s' }
+        step = [{ do = 'sleep', when = { writes = 2, within = '2 min' } }]",
+    );
+    let known = format!(
+        "[[bug]]
+        id = 'race'
+        title = 'a race'
+        costs = 'time'
+        severity = 'availability'
+        breaks = ['process-stays-up']
+        releases = ['3.5.0..']
+        source = 'run'
+        rare = {is_rare}
+        shows = {{ what = 'fatal-line', says = 'lost a race' }}"
+    );
+    std::fs::write(dir.join("known.toml"), known).unwrap();
+    let (code, printed) = job(&gauntlet, &["mine.toml", "--known", "known.toml"]);
+    let results: Value = serde_json::from_str(&text(&dir.join("runs/results.json"))).unwrap();
+    let runs = results["cells"][0]["runs"].as_array().unwrap().len();
+    (gauntlet, code, printed, runs)
+}
+
+#[test]
+fn a_rare_bug_does_not_excuse_a_frequent_failure() {
+    let (gauntlet, code, printed, runs) = job_with_listed_failure(true, 9);
+    assert_eq!((code, runs), (1, 6), "{printed}");
+    let sentence = "it resembles race, but that bug is rare, and 6 of 6 runs failed in this way";
+    assert!(printed.contains(sentence), "{printed}");
+    assert!(!printed.contains("Known bugs"), "{printed}");
+    let mut words = printed.split(' ');
+    let report = words.find(|word| word.ends_with("report.html")).unwrap();
+    let page = text(&gauntlet.out.path().join(report));
+    assert!(page.contains("6 of 6 runs failed in this way"));
+}
+
+#[test]
+fn a_rare_failure_passes_after_three_runs_without_it() {
+    let (_gauntlet, code, printed, runs) = job_with_listed_failure(true, 1);
+    assert_eq!((code, runs), (0, 4), "{printed}");
+    assert!(printed.contains("Known bugs race"), "{printed}");
+}
+
+#[test]
+fn a_bug_that_is_not_rare_is_not_repeated() {
+    let (_gauntlet, code, printed, runs) = job_with_listed_failure(false, 9);
+    assert_eq!((code, runs), (0, 1), "{printed}");
+}
