@@ -81,7 +81,8 @@ pub enum EffectKind {
     },
     /// The member restarted after the exit at this time, and its files were not checked in full.
     UnreadFiles,
-    /// The member's database had these revisions at the end of the run. Of members with equal lists, only the first has this.
+    /// The member's database had these revisions at the end of the run. Of members with equal lists, only the first has this,
+    /// unless a member was removed (since format 1.16).
     StoredRevisions(StoredRevisions),
 
     /// The member's log has etcd's `info` lines, and so shows every snapshot that it receives.
@@ -110,6 +111,14 @@ pub enum EffectKind {
     },
     /// The member sent a ReadIndex request again, since it got no response in time.
     RetriedReadIndex,
+    /// The member closed the database that a received snapshot has replaced.
+    ClosedOldDatabase,
+    /// The member deleted the database of a received snapshot, because it had saved a newer one.
+    DeletedReceivedSnapshot,
+    /// In the member's WAL, the record of the snapshot at this index follows that of a newer one.
+    SavedOlderSnapshot {
+        index: u64,
+    },
     /// The member's process has `--unsafe-no-fsync`, whether or not the plan passes it.
     SkipsFsync,
 

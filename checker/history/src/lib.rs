@@ -132,6 +132,8 @@ pub const SCHEMA_MAJOR: u32 = 1;
 /// * 1.15: the effects `ended_step`, `not_served_on_altered_files`, `sending_snapshot`, `stopped_sending_snapshot`,
 ///   `saved_received_snapshot`, `applied_snapshot`, `shifted_clock` and `retried_read_index`, `wal.json`, and `trigger`,
 ///   `observed` and a crash's `role` and `transfer` in the story's `guarantees`.
+/// * 1.16: the effects `closed_old_database`, `deleted_received_snapshot`, `saved_older_snapshot` and `skips_fsync`,
+///   and `stored_revisions` for every member if one was removed.
 ///
 /// `plan.toml` has its own version. It has rounds from 1.5, `under_test` and `limits` from 1.7, `more_rounds` from 1.8,
 /// and crash states from 1.9. From 1.10 it has the event `writes`, `delay_threads`, `restore_options`,
@@ -142,7 +144,7 @@ pub const SCHEMA_MAJOR: u32 = 1;
 /// `results.json` has its own version too. It has `scope` and `comparison` from 1.1, `lines` and `related` from 1.2,
 /// `not_checked`, `allowance` and `by_design` from 1.3, and `strict_searches` from 1.4. From 1.5, a comparison has
 /// `runs`, `failures`, `time_uses` and `line_counts`.
-pub const SCHEMA_MINOR: u32 = 15;
+pub const SCHEMA_MINOR: u32 = 16;
 
 pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()

@@ -357,8 +357,7 @@ impl<'a> Health<'a> {
             .find(|write| write.latest().saturating_sub(write.call) <= latency_max)?;
         let until = until.max(write.latest());
         // A request that was on its way to a deposed leader is lost.
-        let term = |write: &Op<'_>| Some(write.response()?.header()?.raft_term);
-        let has_same_leader = previous.is_none_or(|previous| term(previous) == term(write));
+        let has_same_leader = previous.is_none_or(|previous| previous.term() == write.term());
         (has_same_leader && self.is_calm(op.member, since, until)).then_some(*write)
     }
 

@@ -174,6 +174,10 @@ fn deciders(run: &Run<'_>, finding: &Finding) -> Names {
     let is_decision = |op: &&Op<'_>| {
         let depends_on_state = match (op.class, op.request) {
             (Class::Unknown, _) => false,
+            // The other members never get a request that was not sent, or was rejected before it was proposed.
+            (Class::Definite | Class::Refused, _) => {
+                op.request.writes() && op.is_rejected_at_apply()
+            }
             (Class::Ok, Request::Put(put)) => {
                 put.lease != 0 || put.ignore_value || put.ignore_lease
             }

@@ -20,6 +20,7 @@ mod rejected_reads;
 mod renewals;
 mod responses;
 mod snapshots;
+mod stalls;
 mod stops;
 
 use api::errors;
@@ -110,7 +111,7 @@ preconditions! {
         = corrupt_cluster;
     Emptied "emptied" "a delete or a revocation left no key, and none was put until a second before the finding"
         = emptied;
-    FirstEvents "first-events" "the finding is about a watch's first events, which have no previous values"
+    FirstEvents "first-events" "the finding is about a watch's first events, which have no previous values and were written before its creation was confirmed"
         = first_events;
     LastEvents "last-events" "the finding is about a canceled watch's last events, which have no previous values"
         = last_events;
@@ -214,7 +215,7 @@ preconditions! {
         = responses::in_transaction;
     RequestedProgress "requested-progress" "a progress notification was requested on the stream of the finding's watch"
         = responses::requested_progress;
-    ManyWatches "many-watches" "512 or more watches were opened on a faulty member"
+    ManyWatches "many-watches" "512 or more watches were open at once on a faulty member"
         = responses::many_watches;
     LargeResponses "large-responses" "a faulty member sent large responses to ranges within ten seconds before the finding"
         = responses::large_responses;
@@ -226,6 +227,20 @@ preconditions! {
         = responses::repeated_read_index;
     ReusedAddress "reused-address" "a faulty member joined with the addresses of a removed member"
         = membership::reused_address;
+    UnnoticedReplacement "unnoticed-replacement" "the same as reused-address, while a deposed leader had not learned of the current term, and the member has not restarted since"
+        = membership::unnoticed_replacement;
+    InstallingSnapshot "installing-snapshot" "a faulty member had received a snapshot, and had not yet both applied it and closed its old database"
+        = snapshots::installing_snapshot;
+    DeletedSnapshot "deleted-snapshot" "a faulty member deleted the database of a snapshot that it had received"
+        = snapshots::deleted_snapshot;
+    OlderSnapshotLast "older-snapshot-last" "in a faulty member's WAL, the snapshot that its crash message names follows a newer one"
+        = snapshots::older_snapshot_last;
+    DeposedInStall "deposed-in-stall" "a faulty member was deposed while a pause, a hold or a disk fault stalled it, and knew its successor for at most two seconds"
+        = stalls::deposed_in_stall;
+    CanceledAsCompacted "canceled-as-compacted" "the finding is about the cancellation of a watch as compacted; later preconditions count from the watch's start"
+        = canceled_as_compacted;
+    OwnRequests "own-requests" "the run is a hunt, has clients other than gauntlet's traffic, or has a request step"
+        = own_requests;
 }
 
 impl Precondition {
@@ -252,6 +267,7 @@ impl Precondition {
                 | Self::RejectedUpdate
                 | Self::ShiftedLeaderClock
                 | Self::RepeatedReadIndex
+                | Self::OwnRequests
         )
     }
 
@@ -264,11 +280,6 @@ impl Precondition {
     /// from the rest may be the correct one, and a member of a fixed release can receive the damage in a snapshot.
     pub(super) fn involves_all_members(self) -> bool {
         matches!(self, Self::RejectedReadInTxn | Self::PromotedInUpgrade)
-    }
-
-    /// Whether another member's release can be the cause. A snapshot lacks what its sender's compaction dropped.
-    pub(super) fn reaches_other_members(self) -> bool {
-        self.involves_all_members() || self == Self::CompactedDelete
     }
 }
 
@@ -367,12 +378,15 @@ fn damaged_database(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trig
     Some(step(action, &[damage.member], damage.since))
 }
 
-/// Whether a put that was sent after `at` got this revision or a lower one.
+/// Whether the responses to later writes prove that this revision was made after `at`.
 fn is_written_after(run: &Run<'_>, revision: i64, at: u64) -> bool {
     run.all_ops().any(|op| {
-        matches!(op.request, Request::Put(_))
-            && op.call > at
-            && op.revision().is_some_and(|own| own <= revision)
+        // Only a put always makes the revision that it reports.
+        let latest = match op.request {
+            Request::Put(_) => revision,
+            _ => revision.saturating_sub(1),
+        };
+        op.request.writes() && op.call > at && op.revision().is_some_and(|own| own <= latest)
     })
 }
 
@@ -433,6 +447,13 @@ fn out_of_space(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trigger> {
 fn first_events(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
     let watch =
         cited_watch(run, finding).filter(|watch| !CarriedWatches::had_previous(run, watch))?;
+    // The server knows the watch's options before it confirms the creation.
+    let confirmed_at = watch.messages.first()?.at;
+    let bare = events(watch).take_while(|(_, event)| event.prev_kv.is_none());
+    let (_, last) = bare.filter(|(_, event)| has_previous(event)).last()?;
+    if is_written_after(run, last.kv.mod_revision, confirmed_at) {
+        return None;
+    }
     covers_only_leading_events(finding, events(watch)).then(|| Trigger {
         at: since,
         text: "the start of the watch, of which these are the first events".into(),
@@ -441,11 +462,30 @@ fn first_events(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger>
 
 fn last_events(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
     let watch = cited_watch(run, finding)?;
-    let mut responses = watch.messages.iter().map(|message| &message.response);
-    let is_canceled = responses.any(|response| response.canceled && response.compact_revision == 0);
+    let responses = || watch.messages.iter().map(|message| &message.response);
+    let is_canceled =
+        responses().any(|response| response.canceled && response.compact_revision == 0);
+    // The server keeps the watch's options until it gets the cancel request.
+    let requested_at = responses()
+        .map(|response| response.meanwhile.taken_back)
+        .max();
+    if finding.at < requested_at {
+        return None;
+    }
     (is_canceled && covers_only_leading_events(finding, events(watch).rev())).then(|| Trigger {
         at: since,
         text: "the cancellation of the watch, of which these are the last events".into(),
+    })
+}
+
+fn canceled_as_compacted(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    let watch = cited_watch(run, finding).filter(|_| finding.facts.missing.is_none())?;
+    let mut messages = watch.messages.iter();
+    messages
+        .find(|message| message.response.compact_revision > 0 && Some(message.at) == finding.at)?;
+    Some(Trigger {
+        at: watch.op.call.max(since),
+        text: format!("the start of the watch ({})", watch.op.id),
     })
 }
 
@@ -484,14 +524,18 @@ fn events<'w>(watch: &'w Watch<'_>) -> impl DoubleEndedIterator<Item = (u64, &'w
     })
 }
 
+/// A put that creates its key has no previous value.
+fn has_previous(event: &Event) -> bool {
+    event.kv.version != 1
+}
+
 /// Whether all events that the finding reports are in the initial run of `events` that lack `prev_kv`.
 fn covers_only_leading_events<'e>(
     finding: &Finding,
     events: impl Iterator<Item = (u64, &'e Event)>,
 ) -> bool {
     let bare = events.take_while(|(_, event)| event.prev_kv.is_none());
-    // A put that creates its key has no previous value to lack.
-    let lacking = bare.filter(|(_, event)| event.kv.version != 1);
+    let lacking = bare.filter(|(_, event)| has_previous(event));
     let times = Vec::from_iter(lacking.map(|(at, _)| at));
     finding.more < times.len() as u64 && times.into_iter().min() == finding.at
 }
@@ -514,6 +558,14 @@ fn tls(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trigger> {
     run.about.tls.then(|| Trigger {
         at: since,
         text: "a start with TLS for clients".into(),
+    })
+}
+
+fn own_requests(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trigger> {
+    let has_step = steps(run, &["request"], 0).next().is_some();
+    (has_step || !run.has_planned_traffic()).then(|| Trigger {
+        at: since,
+        text: "requests other than gauntlet's traffic".into(),
     })
 }
 

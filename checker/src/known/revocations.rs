@@ -41,17 +41,19 @@ pub(crate) fn of_deposed_leaders<'b>(
     Some((occurrence, requests.collect()))
 }
 
-/// The bug of the release that the entry's proposer ran.
+/// The bug of the release that the entry's proposer ran, if the proposer met its preconditions.
 fn bug_of<'b>(run: &Run<'_>, entry: &WalEntry, bugs: &'b [KnownBug]) -> Option<BugCause<'b>> {
     let blame = Finding::default()
         .accusing(&[entry.proposer.as_ref()?])
         .seen(run.applied_at(entry)?);
-    bugs.iter()
-        .filter(|bug| matches!(bug.defect(), Some((DefectSymptom::RevokedWhenDeposed, _))))
-        .find_map(|bug| {
-            let known = bug.in_release(run, &blame, Scope::Producers)?;
-            Some(BugCause { bug, known })
-        })
+    bugs.iter().find_map(|bug| {
+        let (DefectSymptom::RevokedWhenDeposed, signature) = bug.defect()? else {
+            return None;
+        };
+        signature.triggers(run, &blame)?;
+        let known = bug.in_release(run, &blame, Scope::Producers)?;
+        Some(BugCause { bug, known })
+    })
 }
 
 /// A request without a response, which may take effect at any time from the entry's term on.

@@ -313,11 +313,13 @@ impl Signature {
             });
         };
         evidence = format!("{evidence} after {}", texts.join(", then "));
-        let scope = if self
-            .preconditions()
-            .any(Precondition::reaches_other_members)
-        {
+        let scope = if self.can_outvote() {
             Scope::ClusterSince(last.at)
+        } else if self
+            .preconditions()
+            .any(|precondition| precondition == Precondition::CompactedDelete)
+        {
+            Scope::SendersSince(last.at)
         } else if self.preconditions().any(Precondition::is_timeless) {
             Scope::Producers
         } else {
@@ -656,7 +658,7 @@ mod tests {
     }
 
     #[test]
-    fn a_compaction_at_a_delete_concerns_the_releases_of_all_members() {
+    fn a_compaction_at_a_delete_concerns_the_senders_of_snapshots() {
         let ok = |response| json!({"status": "ok", "response": response});
         let deleted = ok(json!({"op": "delete", "header": header(7), "deleted": 1}));
         let compacted = ok(json!({"op": "compact", "header": header(8)}));
@@ -671,7 +673,7 @@ mod tests {
         skipped.revisions = vec![7];
         let run = Run::of(&recorded, About::default());
         let found = signature.match_finding(&run, Guarantee::Watch, &skipped);
-        assert!(matches!(found.unwrap().scope, Scope::ClusterSince(200)));
+        assert!(matches!(found.unwrap().scope, Scope::SendersSince(200)));
     }
 
     #[test]

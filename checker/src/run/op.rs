@@ -1,6 +1,8 @@
 //! A request with its response.
 
-use super::Class;
+use api::errors::Stage;
+
+use super::{Class, rule_of};
 use crate::history::{
     DeleteRequest, ErrorOrigin, LockRequest, OperationId, Outcome, Purpose, Request, Response,
     TxnOp, TxnRequest,
@@ -33,6 +35,17 @@ impl<'a> Op<'a> {
 
     pub fn revision(&self) -> Option<i64> {
         Some(self.response()?.header()?.revision)
+    }
+
+    /// The Raft term in the response's header.
+    pub(crate) fn term(&self) -> Option<u64> {
+        Some(self.response()?.header()?.raft_term)
+    }
+
+    /// Whether the request was committed, and its member rejected it while applying it.
+    pub(crate) fn is_rejected_at_apply(&self) -> bool {
+        let rule = || rule_of(self.request, self.outcome?);
+        rule().is_some_and(|rule| rule.stage == Stage::AtApply)
     }
 
     pub fn lock_request(&self) -> Option<&'a LockRequest> {

@@ -144,13 +144,12 @@ impl Run<'_> {
 
     /// A time shortly before an entry's term began.
     pub(crate) fn before_term_of(&self, entry: &WalEntry) -> u64 {
-        let term = |op: &Op<'_>| Some(op.response()?.header()?.raft_term);
-        let in_term = self.ops.iter().filter(|op| term(op) >= Some(entry.term));
+        let in_term = self.ops.iter().filter(|op| op.term() >= Some(entry.term));
         let first = in_term.map(Op::latest).min().unwrap_or(u64::MAX);
         // A deposed leader goes on to report its old term.
         let earlier = self.ops.iter().filter(|op| {
             op.latest() < first
-                && term(op).is_some()
+                && op.term().is_some()
                 && Some(op.member) != entry.proposer.as_deref()
         });
         earlier

@@ -8,6 +8,9 @@ use serde_json::{Value, from_value, json};
 /// The time between two records.
 const TICK_NS: u64 = 100_000_000;
 
+/// A time after the last record of any script.
+const LATER_NS: u64 = 10_000 * TICK_NS;
+
 #[derive(Default)]
 pub(super) struct Script {
     now: u64,
@@ -30,6 +33,7 @@ impl Script {
             finding: symptom.clone(),
             ..Self::default()
         };
+        script.about.clients = true;
         script.finding.odd = vec!["m3".into()];
         script.finding.members = vec!["m1".into(), "m3".into()];
         let has = |names: &[&str]| causes.iter().any(|cause| names.contains(&cause.as_str()));
@@ -40,6 +44,7 @@ impl Script {
             "learner-with-auth",
             "newcomer-leads-with-auth",
             "reused-address",
+            "unnoticed-replacement",
         ]) {
             script.list(&[1, 2], false);
         } else {
@@ -68,7 +73,25 @@ impl Script {
         let txn = |ops| json!({"op": "txn", "compare": [], "failure": [], "success": ops});
         let read = json!({"op": "range", "key": "a", "revision": 1});
         match cause {
-            "received-snapshot" | "leader-received-snapshot" => self.effect("received_snapshot"),
+            "received-snapshot" | "leader-received-snapshot" | "installing-snapshot" => {
+                self.effect("received_snapshot");
+            }
+            "deleted-snapshot" => self.effect("deleted_received_snapshot"),
+            "older-snapshot-last" => {
+                self.effect_on("m3", json!({"kind": "saved_older_snapshot", "index": 705}));
+                self.finding.says += " [705, 707]";
+            }
+            "unnoticed-replacement" => {
+                self.add("leader-changed");
+                self.add("reused-address");
+            }
+            "deposed-in-stall" => {
+                self.lead("m3");
+                self.fault("pause");
+                self.add("successor");
+            }
+            "own-requests" => self.about.clients = false,
+            "unknown-cause" => {}
             "received-two-snapshots" => (0..2).for_each(|_| self.effect("received_snapshot")),
             "lost-snapshot-name" => self.lose_power("names", "member/snap/0a.snap.db"),
             "lost-database-name" => self.lose_power("names", "member/snap/db"),
@@ -339,6 +362,45 @@ impl Script {
                     json!({"canceled": true, "cancel_reason": "etcdserver: permission denied"});
                 self.watch(json!({"stream": self.finding.operations[0]}), &[denial]);
             }
+            "canceled-as-compacted" => {
+                self.watch(
+                    json!({}),
+                    &[json!({"canceled": true, "compact_revision": 5})],
+                );
+                self.cite();
+                self.history.last_mut().expect("its message")["at"] = LATER_NS.into();
+                self.finding.at = Some(LATER_NS);
+            }
+
+            // These are not preconditions, but events that rule one out.
+            "applied_snapshot" | "closed_old_database" => self.effect(cause),
+            "restart" => self.process(json!({"kind": "started"}), json!([])),
+            "m1-leads" => self.lead("m1"),
+            "m3-leads" => self.lead("m3"),
+            "successor" => {
+                self.term += 1;
+                self.lead("m1");
+            }
+            "m3-follows" => self.report_leader("m3", "m1"),
+            "wait" => self.now += 30 * TICK_NS,
+            "late-event" => {
+                self.watch(json!({}), &[json!({"created": true})]);
+                self.cite();
+                let id = self.finding.operations[0];
+                self.put("v");
+                let kv = json!({"key": "a", "value": "v", "create_revision": 1, "mod_revision": self.revision, "version": 2});
+                let response =
+                    json!({"header": self.header("m3"), "events": [{"kind": "put", "kv": kv}]});
+                let at = self.tick();
+                self.history
+                    .push(json!({"type": "watch", "id": id, "at": at, "response": response}));
+                self.finding.at = Some(at);
+            }
+            "many-closed-watches" => {
+                for _ in 0..512 {
+                    self.fail(json!({"op": "watch", "key": "a"}), 1, "canceled");
+                }
+            }
             _ => panic!("add the records that meet {cause}"),
         }
     }
@@ -457,7 +519,11 @@ impl Script {
     }
 
     fn lead(&mut self, member: &str) {
-        let status = json!({"op": "status", "version": "", "db_size": 1, "leader": member[1..], "raft_index": "1", "raft_applied_index": "1"});
+        self.report_leader(member, member);
+    }
+
+    fn report_leader(&mut self, member: &str, leader: &str) {
+        let status = json!({"op": "status", "version": "", "db_size": 1, "leader": leader[1..], "raft_index": "1", "raft_applied_index": "1"});
         self.ask_on(
             member,
             json!({"op": "maintenance", "call": "status"}),

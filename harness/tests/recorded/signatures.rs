@@ -37,10 +37,10 @@ const OF_ANY_MEMBER: &str = "added-learner changed-release compacted compacted-d
     corrupt-cluster corrupted-value denied-on-stream emptied endless-ttl first-events forced-after-write in-transaction \
     interrupted-compaction lagging-leader large-write last-events leader-changed negative-lease negative-stream once-empty out-of-space \
     promoted-and-removed promoted-in-upgrade rejected-update renewed-at-deadline repeated-read-index requested-progress restored \
-    shifted-leader-clock";
+    shifted-leader-clock own-requests";
 
 /// The preconditions that describe the finding or the cluster, and not an earlier event.
-const TIMELESS: &str = "endless-ttl in-transaction lagging-leader negative-stream repeated-read-index requested-progress";
+const TIMELESS: &str = "endless-ttl in-transaction lagging-leader negative-stream own-requests repeated-read-index requested-progress";
 
 fn share_a_release(one: &Bug, other: &Bug) -> bool {
     let contains_a_start = |one: &Bug, other: &Bug| {
@@ -127,6 +127,62 @@ fn a_kill_explains_nothing_if_a_backup_replaced_the_files_that_it_left() {
     }
 }
 
+/// Each row has a precondition, events that meet it, and similar events that another mistake would leave.
+#[test]
+fn a_similar_history_does_not_meet_a_precondition() {
+    let stall = "deposed-in-stall";
+    for (precondition, meeting, similar) in [
+        (stall, "deposed-in-stall", "m3-leads partitioned successor"),
+        (stall, "deposed-in-stall", "m3-leads successor"),
+        (
+            stall,
+            "deposed-in-stall wait m3-follows",
+            "deposed-in-stall m3-follows wait",
+        ),
+        (
+            "installing-snapshot",
+            "received-snapshot applied_snapshot",
+            "received-snapshot applied_snapshot closed_old_database",
+        ),
+        (
+            "installing-snapshot",
+            "received-snapshot closed_old_database",
+            "received-snapshot killed restart",
+        ),
+        (
+            "unnoticed-replacement",
+            "unnoticed-replacement",
+            "unnoticed-replacement killed restart",
+        ),
+        (
+            "unnoticed-replacement",
+            "unnoticed-replacement",
+            "m1-leads reused-address",
+        ),
+        ("first-events", "first-events", "late-event"),
+        ("many-watches", "many-watches", "many-closed-watches"),
+    ] {
+        let signature = Signature {
+            after: vec![precondition.into()],
+            says: "any".into(),
+            ..Signature::default()
+        };
+        let symptom = Finding {
+            kind: Some(Kind::default()),
+            says: "any".into(),
+            ..Finding::default()
+        };
+        let is_met = |events: &str| {
+            let events: Vec<_> = events.split(' ').map(String::from).collect();
+            let (recorded, about, finding) = Script::of(&events, &symptom).finish();
+            let run = in_current_format(&recorded, about);
+            signature.matches(&run, Guarantee::Lease, &finding)
+        };
+        assert!(is_met(meeting), "{meeting}");
+        assert!(!is_met(similar), "{similar}");
+    }
+}
+
 /// Checks a signature on the smallest records that have its causes. Returns what is wrong.
 fn check_scripted(
     bug: &'static Bug,
@@ -162,8 +218,8 @@ fn check_scripted(
         let is_listed = |cause: &String| names.split(' ').any(|name| name == cause);
         causes.iter().all(is_listed)
     };
-    if causes == ["unknown-cause"] {
-        return is_matched(&[], |_| {}).then_some("matches without a cause");
+    if causes.iter().any(|cause| cause == "unknown-cause") {
+        return is_matched(causes, |_| {}).then_some("matches without a cause");
     }
     if !is_matched(causes, |_| {}) {
         return Some("does not match with its causes");

@@ -148,14 +148,16 @@ pub(super) fn advance_progress(run: &Records) -> [Records; 2] {
     [run.clone(), buggy]
 }
 
-/// `first-event-without-previous`, on every watch.
+/// `first-event-without-previous`, on every watch whose first event precedes its creation.
 pub(super) fn omit_first_previous(run: &Records) -> [Records; 2] {
     let buggy = run.with_records(|records| {
-        let mut started = HashSet::new();
+        let mut created_at = HashMap::new();
         for record in records {
             let id = record["id"].clone();
-            if let Some(Value::Object(event)) = record.pointer_mut("/response/events/0")
-                && started.insert(id)
+            if record["response"]["created"] == true {
+                created_at.insert(id, record["response"]["header"]["revision"].as_i64());
+            } else if let Some(Value::Object(event)) = record.pointer_mut("/response/events/0")
+                && created_at.remove(&id) >= Some(event["kv"]["mod_revision"].as_i64())
             {
                 event.remove("prev_kv");
             }

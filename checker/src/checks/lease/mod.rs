@@ -364,8 +364,7 @@ fn renews(op: &Op<'_>) -> bool {
 
 /// Whether `op` is a renewal whose member had not reached the term of an earlier response.
 fn is_stale_renewal(op: &Op<'_>, earlier: &Op<'_>) -> bool {
-    let term = |op: &Op<'_>| Some(op.response()?.header()?.raft_term);
-    renews(op) && term(op) < term(earlier)
+    renews(op) && op.term() < earlier.term()
 }
 
 fn response_time(op: &Op<'_>) -> u64 {

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::mem::discriminant;
 
-use api::errors::{self, Stage};
+use api::errors;
 
 use super::emptied::first_emptying;
 use super::responses::many_watches_opened;
@@ -17,7 +17,7 @@ use crate::history::{
     ProcessEvent, ProcessEventKind, Request,
 };
 use crate::run::RecordedStep;
-use crate::run::{Class, Op, RECENT, Run, Selection, first_and_last, released, rule_of};
+use crate::run::{Class, Op, RECENT, Run, Selection, first_and_last, released};
 use crate::verdict::Finding;
 
 /// The effects of this segment and the remembered ones of earlier segments, in order of time.
@@ -124,7 +124,9 @@ fn of_request(op: &Op<'_>, names: &HashMap<u64, &str>) -> Option<Effect> {
             let member = names.get(id).copied().unwrap_or(op.member);
             (member, EffectKind::RejectedUpdate)
         }
-        _ if is_denied_at_apply(op) => (op.member, EffectKind::DeniedWrite),
+        _ if op.class == Class::Refused && op.is_rejected_at_apply() => {
+            (op.member, EffectKind::DeniedWrite)
+        }
         _ if !may_have_acted(op) => return None,
         Request::Cluster(Promote { id }) => (*names.get(id)?, EffectKind::Promoted),
         Request::Cluster(Remove { id }) => (*names.get(id)?, EffectKind::Removed),
@@ -137,11 +139,6 @@ fn of_request(op: &Op<'_>, names: &HashMap<u64, &str>) -> Option<Effect> {
     };
     let is_read = matches!(op.request, Request::Range(_) | Request::Watch(_));
     (!is_read).then(|| Effect::new(op.call, member, kind))
-}
-
-fn is_denied_at_apply(op: &Op<'_>) -> bool {
-    let rule = || rule_of(op.request, op.outcome?);
-    op.class == Class::Refused && rule().is_some_and(|rule| rule.stage == Stage::AtApply)
 }
 
 fn is_large_write(op: &Op<'_>) -> bool {

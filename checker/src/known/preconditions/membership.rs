@@ -9,7 +9,7 @@ use crate::history::{
     ClusterRequest, EffectKind, FaultAction, ProcessEvent, ProcessEventKind, Request,
 };
 use crate::known::members;
-use crate::run::{Class, Run};
+use crate::run::{Class, Op, Run};
 use crate::verdict::Finding;
 
 /// The first start of each member that the cluster did not begin with.
@@ -59,6 +59,46 @@ pub(super) fn reused_address(run: &Run<'_>, finding: &Finding, since: u64) -> Op
     }
     joined_if(run, since, |member| {
         successors.contains(member) && is_faulty(finding, member)
+    })
+}
+
+/// Only a leader that has missed the replacement still sends messages to the predecessor.
+pub(super) fn unnoticed_replacement(
+    run: &Run<'_>,
+    finding: &Finding,
+    since: u64,
+) -> Option<Trigger> {
+    let join = reused_address(run, finding, since)?;
+    // After a restart, the member may lack entries because it has lost them.
+    let has_restarted = run.all_processes().any(|event| {
+        event.event == ProcessEventKind::Started
+            && finding.odd.contains(&event.member)
+            && finding
+                .at
+                .is_some_and(|at| (join.at + 1..=at).contains(&event.at))
+    });
+    if has_restarted {
+        return None;
+    }
+    let earlier = || run.all_ops().filter(|op| op.latest() <= join.at);
+    let current_term = earlier().filter_map(Op::term).max();
+    let (_, roster) = run.rosters().filter(|(at, _)| *at <= join.at).last()?;
+    let deposed = roster.iter().map(|member| &member.name).find(|member| {
+        let own_term = earlier()
+            .filter(|op| op.member == *member)
+            .filter_map(Op::term)
+            .max();
+        own_term < current_term
+            && run
+                .leaders()
+                .any(|status| status.member == *member && status.term() == own_term)
+    })?;
+    Some(Trigger {
+        at: join.at,
+        text: format!(
+            "{}, which the deposed leader {deposed} had missed",
+            join.text
+        ),
     })
 }
 

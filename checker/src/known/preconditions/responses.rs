@@ -1,6 +1,7 @@
 //! Preconditions about the wrong response itself, and about what the cluster was doing while it was produced.
 
-use std::collections::HashMap;
+use std::cmp::Reverse;
+use std::collections::{BinaryHeap, HashMap, HashSet};
 
 use super::effects::of_kind;
 use super::{SECOND_NS, Trigger, cited, is_concerned};
@@ -49,7 +50,7 @@ pub(super) fn leader_changed(run: &Run<'_>, finding: &Finding, since: u64) -> Op
     };
     // The cluster's first election is not a change.
     let start = start.max(run.phase_at(Phase::Traffic).unwrap_or(0));
-    let term = |op: &Op<'_>| Some(op.response()?.header()?.raft_term).filter(|term| *term > 0);
+    let term = |op: &Op<'_>| op.term().filter(|term| *term > 0);
     let earlier = run.all_ops().filter(|op| op.latest() < start);
     let nearby = || {
         let period = start..=at.saturating_add(SECOND_NS);
@@ -93,10 +94,9 @@ pub(super) fn shifted_leader_clock(
 
 /// Only a deposed leader can release a read in its own term after a response from a later term.
 pub(super) fn repeated_read_index(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
-    let term = |op: &Op<'_>| Some(op.response()?.header()?.raft_term);
     let read = cited(run, finding).max_by_key(|op| op.call)?;
-    let old_term = term(read).filter(|_| !read.request.writes())?;
-    cited(run, finding).find(|op| op.latest() <= read.call && term(op) > Some(old_term))?;
+    let old_term = read.term().filter(|_| !read.request.writes())?;
+    cited(run, finding).find(|op| op.latest() <= read.call && op.term() > Some(old_term))?;
     let mut retries = of_kind(
         run,
         EffectKind::RetriedReadIndex,
@@ -175,14 +175,18 @@ fn records_progress_requests(watch: &Watch<'_>) -> bool {
     messages.any(|message| message.response.meanwhile != Meanwhile::default())
 }
 
-/// For each member, the watch with which it has had as many watches in this segment as it synchronizes at a time.
+/// For each member, the first watch with which it has as many open watches as it synchronizes at a time.
 pub(super) fn many_watches_opened<'r, 'a>(run: &'r Run<'a>) -> impl Iterator<Item = &'r Op<'a>> {
-    let mut counts = HashMap::new();
+    let mut ends_by_member: HashMap<_, BinaryHeap<_>> = HashMap::new();
+    let mut found = HashSet::new();
     let watches = run.watches.iter().map(|watch| &watch.op);
     watches.filter(move |op| {
-        let count = counts.entry(op.member).or_insert(0);
-        *count += 1;
-        *count == WATCHERS_PER_SYNC
+        let ends = ends_by_member.entry(op.member).or_default();
+        while ends.peek().is_some_and(|Reverse(end)| *end < op.call) {
+            ends.pop();
+        }
+        ends.push(Reverse(op.ret.unwrap_or(u64::MAX)));
+        ends.len() >= WATCHERS_PER_SYNC && found.insert(op.member)
     })
 }
 

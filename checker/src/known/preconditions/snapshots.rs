@@ -2,8 +2,8 @@
 
 use super::effects::{describe, of_kind};
 use super::membership::{describe_join, joins};
-use super::{AWAY, Trigger, is_concerned, is_faulty, step, steps};
-use crate::history::{EffectKind, ProcessEventKind};
+use super::{AWAY, Trigger, all_effects, is_concerned, is_faulty, step, steps};
+use crate::history::{EffectKind, ProcessEvent, ProcessEventKind};
 use crate::known::members;
 use crate::run::{Run, released};
 use crate::verdict::Finding;
@@ -52,18 +52,82 @@ pub(super) fn received_two_snapshots(
     finding: &Finding,
     since: u64,
 ) -> Option<Trigger> {
-    let start = run
-        .all_processes()
+    let start = last_start(run, finding)?;
+    let second = of_kind(run, EffectKind::ReceivedSnapshot, since.max(start.at))
+        .filter(|effect| effect.member == start.member)
+        .nth(1)?;
+    Some(describe(second, "received a second snapshot"))
+}
+
+/// The start of the faulty member's process that produced a finding.
+fn last_start<'a>(run: &Run<'a>, finding: &Finding) -> Option<&'a ProcessEvent> {
+    run.all_processes()
         .filter(|event| {
             event.event == ProcessEventKind::Started
                 && is_faulty(finding, &event.member)
                 && finding.at.is_none_or(|at| event.at <= at)
         })
-        .last()?;
-    let second = of_kind(run, EffectKind::ReceivedSnapshot, since.max(start.at))
-        .filter(|effect| effect.member == start.member)
-        .nth(1)?;
-    Some(describe(second, "received a second snapshot"))
+        .last()
+}
+
+/// etcd closes the old database in the background, so a request that began to read it can fail after the snapshot is applied.
+pub(super) fn installing_snapshot(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    if !released::has_effects(run) {
+        return received_snapshot(run, finding, since);
+    }
+    let start = last_start(run, finding)?;
+    let of_process = |kind| {
+        of_kind(run, kind, since.max(start.at)).filter(|effect| {
+            effect.member == start.member && finding.at.is_none_or(|at| effect.at <= at)
+        })
+    };
+    let received = of_process(EffectKind::ReceivedSnapshot).next_back()?;
+    let has_followed = |kind| of_process(kind).any(|effect| effect.at >= received.at);
+    if has_followed(EffectKind::AppliedSnapshot) && has_followed(EffectKind::ClosedOldDatabase) {
+        return None;
+    }
+    Some(describe(received, "began to install a snapshot"))
+}
+
+pub(super) fn deleted_snapshot(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    if !released::has_snapshot_files(run) {
+        return Some(unrecorded(since));
+    }
+    let mut deletions = of_kind(run, EffectKind::DeletedReceivedSnapshot, since);
+    let deletion = deletions.find(|effect| is_faulty(finding, &effect.member))?;
+    Some(describe(deletion, "deleted an earlier snapshot"))
+}
+
+/// The record has no time, since the WAL is read after the crash. The index in the message connects the two.
+pub(super) fn older_snapshot_last(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    if !released::has_snapshot_files(run) {
+        return Some(unrecorded(since));
+    }
+    let is_in_message = |index: u64| {
+        let mut numbers = finding.says.split(|char: char| !char.is_ascii_digit());
+        numbers.any(|number| number.parse() == Ok(index))
+    };
+    all_effects(run)
+        .iter()
+        .find_map(|effect| match effect.effect {
+            EffectKind::SavedOlderSnapshot { index }
+                if is_faulty(finding, &effect.member) && is_in_message(index) =>
+            {
+                Some(Trigger {
+                    at: since,
+                    text: format!("{} saved the older snapshot {index}", effect.member),
+                })
+            }
+            _ => None,
+        })
+}
+
+/// Stands in for an event of which the run's format has no record, so that a stored run keeps its verdict.
+fn unrecorded(since: u64) -> Trigger {
+    Trigger {
+        at: since,
+        text: "events that this run's format does not record".into(),
+    }
 }
 
 /// Finds a change of accounts while the faulty member was in the cluster, and so could have cached the earlier permissions.

@@ -7,7 +7,7 @@
 use std::path::Path;
 
 use checker::history::{DefectSymptom, EffectKind};
-use datadir::{Database, Entry, Error, Member, Wal};
+use datadir::{Database, Entry, Error, Member, SnapshotRecord, Wal};
 
 use crate::member::parse_branch;
 use crate::replay::{self, ReplaySource, Verification};
@@ -75,6 +75,21 @@ pub fn find_defects(data_dir: &Path, is_forced: bool) -> Result<Vec<EffectKind>,
         revision += (member.revision()? - replay.revision_after(applied)).max(0);
     }
     effects.push(EffectKind::ReadFiles { index, revision });
+    Ok(effects)
+}
+
+/// Returns an [`EffectKind::SavedOlderSnapshot`] for each snapshot record that follows a newer one in a member's WAL.
+#[doc(hidden)]
+pub fn find_older_snapshots(data_dir: &Path) -> Result<Vec<EffectKind>, Error> {
+    let wal = Wal::open(&data_dir.join("member/wal"))?;
+    let mut newest = 0;
+    let mut effects = Vec::new();
+    for SnapshotRecord { index, .. } in wal.snapshots {
+        if index < newest {
+            effects.push(EffectKind::SavedOlderSnapshot { index });
+        }
+        newest = newest.max(index);
+    }
     Ok(effects)
 }
 

@@ -45,7 +45,7 @@ use datadir::Error;
 use reports::inspection::Inspection;
 use semver::Version;
 
-pub use self::defects::find_defects;
+pub use self::defects::{find_defects, find_older_snapshots};
 pub use self::diagnosis::Options;
 use self::diagnosis::diagnose;
 pub use self::entries::entries_around_divergence;

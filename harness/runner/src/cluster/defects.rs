@@ -21,7 +21,7 @@ use tracing::debug;
 
 use super::files::{copy_file, data_extents, list_files};
 use super::member::Member;
-use super::{Cluster, Options};
+use super::{Cluster, Options, find};
 
 /// The most data that is copied and checked at one restart, in a member's database and WAL together.
 const COPIED_BYTES_MAX: u64 = 32 << 20;
@@ -159,15 +159,8 @@ impl Cluster {
         name: &str,
         member: &Member,
     ) -> (Arc<LeftFiles>, impl Future<Output = ()> + use<>) {
-        let mut data_dir = member.data_dir();
-        // A read through a simulated disk would meet its faults.
-        if let Some(disks) = &self.inner.disks
-            && let Ok(disk) = disks.of(name).await
-        {
-            data_dir = disk.backing().to_owned();
-        }
         let files = Arc::new(LeftFiles {
-            data_dir,
+            data_dir: self.readable_dir(name, member.data_dir()).await,
             copy: OnceCell::new(),
         });
         let is_needed = self.inner.defects.needs_files(false);
@@ -182,6 +175,32 @@ impl Cluster {
             }
         };
         (files, copy_early)
+    }
+
+    /// Where to read a member's `data_dir`. A read through a simulated disk would meet its faults.
+    async fn readable_dir(&self, name: &str, data_dir: PathBuf) -> PathBuf {
+        if let Some(disks) = &self.inner.disks
+            && let Ok(disk) = disks.of(name).await
+        {
+            return disk.backing().to_owned();
+        }
+        data_dir
+    }
+
+    /// The effects that a member's WAL shows. Empty if it cannot be read.
+    pub(super) async fn effects_in_wal(&self, name: &str) -> anyhow::Result<Vec<Effect>> {
+        let data_dir = find(&*self.inner.members.lock().await, name)?.data_dir();
+        let data_dir = self.readable_dir(name, data_dir).await;
+        let found = spawn_blocking(move || inspect::find_older_snapshots(&data_dir)).await?;
+        let kinds = found.unwrap_or_else(|error| {
+            debug!("the WAL of {name} was not read: {error}");
+            Vec::new()
+        });
+        let now = self.inner.recorder.clock().now();
+        Ok(kinds
+            .into_iter()
+            .map(|kind| Effect::new(now, name, kind))
+            .collect())
     }
 
     /// Starts to check the files from which a member is about to restart. Files that a step has damaged prove no bug.

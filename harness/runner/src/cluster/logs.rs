@@ -167,7 +167,7 @@ pub(super) fn fatal_lines(
 }
 
 /// etcd's log messages, and the effects that they report.
-const EFFECTS: [(&str, EffectKind); 11] = [
+const EFFECTS: [(&str, EffectKind); 13] = [
     ("starting an etcd server", EffectKind::LogsSnapshots),
     ("receiving database snapshot", EffectKind::ReceivedSnapshot),
     (
@@ -175,6 +175,11 @@ const EFFECTS: [(&str, EffectKind); 11] = [
         EffectKind::SavedReceivedSnapshot,
     ),
     ("applied snapshot", EffectKind::AppliedSnapshot),
+    ("closed old backend file", EffectKind::ClosedOldDatabase),
+    (
+        "found orphaned .snap.db file; deleting",
+        EffectKind::DeletedReceivedSnapshot,
+    ),
     ("sending database snapshot", EffectKind::SendingSnapshot),
     ("sent database snapshot", EffectKind::StoppedSendingSnapshot),
     (

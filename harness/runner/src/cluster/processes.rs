@@ -509,6 +509,10 @@ impl Cluster {
         for name in self.names_where(|_| true).await {
             let mut effects = Vec::new();
             let lines = self.take_fatal_lines(&name, &mut effects).await?;
+            // The WAL can explain a failed start, also that of a crash state.
+            if !lines.is_empty() || self.inner.recordings.is_some() {
+                effects.extend(self.effects_in_wal(&name).await?);
+            }
             for effect in effects {
                 let effect = ObservationRecord::Effect(effect);
                 self.inner.recorder.observe(effect).await?;
