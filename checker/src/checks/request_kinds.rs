@@ -14,8 +14,7 @@ use super::findings::{Findings, Rule};
 use super::served::HeldTime;
 use crate::history::words::{and, count, moment};
 use crate::history::{ErrorOrigin, LockRequest, Outcome, Request, time_allowance};
-use crate::run::{ApiArea, Class, Op, Run};
-use crate::run::{error_text, is_last_word, is_unimplemented};
+use crate::run::{Class, Op, OptionalRule, Run, error_text, is_last_word, is_unimplemented};
 use crate::verdict::{Finding, FindingKind, Guarantee};
 
 /// How many failures on healthy members, one after another, are a violation.
@@ -172,7 +171,7 @@ fn was_served_earlier(run: &Run<'_>, kind: &str) -> bool {
 fn has_failed(run: &Run<'_>, op: &Op<'_>) -> bool {
     match (op.request, op.outcome) {
         (_, None) => false,
-        (Request::Watch(_), _) if !run.conformance.records_watch_protocol => false,
+        (Request::Watch(_), _) if !run.applies(OptionalRule::UncreatedWatches) => false,
         (Request::Watch(_), Some(Outcome::Ok { .. })) => true,
         (_, Some(Outcome::Ok { .. })) => false,
         (_, Some(outcome)) => !is_rejection(run, op, outcome),
@@ -188,7 +187,7 @@ fn is_rejection(run: &Run<'_>, op: &Op<'_>, outcome: &Outcome) -> bool {
         return true;
     }
     // Another store may reject a request in any words.
-    if !run.conformance.covers(ApiArea::Errors) {
+    if !run.applies(OptionalRule::ConstantErrors) {
         return !matches!(code, code::DEADLINE_EXCEEDED | INTERNAL | code::UNAVAILABLE);
     }
     // The Lock and Election services, and renewals, pass on errors without their codes.

@@ -52,9 +52,8 @@ impl<'r> NoFsync<'r> {
     }
 
     fn skips_fsync(&self, member: &str) -> bool {
-        let is_etcd = !self.run.conformance.release.is_empty();
         let mut effects = self.effects.iter();
-        is_etcd && self.run.flags_of(member).skips_fsync()
+        self.run.has_no_fsync_flag(member)
             || effects
                 .any(|effect| effect.member == member && effect.effect == EffectKind::SkipsFsync)
     }

@@ -233,8 +233,8 @@ preconditions! {
         = snapshots::installing_snapshot;
     DeletedSnapshot "deleted-snapshot" "a faulty member deleted the database of a snapshot that it had received"
         = snapshots::deleted_snapshot;
-    OlderSnapshotLast "older-snapshot-last" "in a faulty member's WAL, the snapshot that its crash message names follows a newer one"
-        = snapshots::older_snapshot_last;
+    SavedOlderSnapshot "saved-older-snapshot" "in a faulty member's WAL, the snapshot that its crash message names follows a newer one"
+        = snapshots::saved_older_snapshot;
     DeposedInStall "deposed-in-stall" "a faulty member was deposed while a pause, a hold or a disk fault stalled it, and knew its successor for at most two seconds"
         = stalls::deposed_in_stall;
     CanceledAsCompacted "canceled-as-compacted" "the finding is about the cancellation of a watch as compacted; later preconditions count from the watch's start"

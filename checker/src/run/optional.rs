@@ -116,6 +116,9 @@ optional_rules! {
     EtcdCounters Headers "versions, page sizes and terms of writes" [Etcd];
     HashCompactions Headers "compact revisions of hashes" [RecordedCompactions, EmptyAtStart];
     LockKeys Locks "responses fit the history of their keys" [WholeKeyValues];
+    RemovedPuts Converges "acknowledged puts in removed members' databases" [Area(A::Headers)];
+    UncreatedWatches Live "watches that are never created" [RecordedWatchProtocol];
+    ConstantErrors Live "kinds of request that always get an error" [Area(A::Errors)];
 }
 
 /// A JWT's expiry is rounded down to a whole second.
@@ -271,6 +274,11 @@ impl Run<'_> {
             .into_iter()
             .flatten();
         Flags::parse(self.conformance.flags.iter().chain(own))
+    }
+
+    /// Whether the plan passes `--unsafe-no-fsync` to a member of etcd. Other stores may ignore that flag.
+    pub(crate) fn has_no_fsync_flag(&self, member: &str) -> bool {
+        !self.conformance.release.is_empty() && self.flags_of(member).skips_fsync()
     }
 
     /// Each combination of flags that a member may have.

@@ -107,7 +107,7 @@ fn job_with_listed_failure(is_rare: bool, failures: usize) -> (Gauntlet, i32, St
     let script = format!(
         r#"#!/bin/sh
         for number in $(seq {failures}); do
-          case "$*" in *--data-dir*) ;; *) break ;; esac
+          case "$*" in */runs/mine/*) ;; *) break ;; esac
           if mkdir '{}/start-'$number 2> /dev/null; then
             echo '{{"level":"fatal","msg":"lost a race"}}'
             break

@@ -77,7 +77,7 @@ impl Script {
                 self.effect("received_snapshot");
             }
             "deleted-snapshot" => self.effect("deleted_received_snapshot"),
-            "older-snapshot-last" => {
+            "saved-older-snapshot" => {
                 self.effect_on("m3", json!({"kind": "saved_older_snapshot", "index": 705}));
                 self.finding.says += " [705, 707]";
             }

@@ -11,7 +11,7 @@ use crate::history::words::{and, moment};
 use crate::history::{
     EffectKind, ObservationRecord, ProcessEventKind, Purpose, Request, StoredRevisions,
 };
-use crate::run::{ApiArea, Op, Roster, Run};
+use crate::run::{Op, OptionalRule, Roster, Run};
 use crate::verdict::{Finding, FindingKind, Gap};
 
 /// The digest of the write at each revision.
@@ -123,7 +123,7 @@ fn digests(list: &StoredRevisions) -> impl Iterator<Item = (i64, u32)> {
 /// The digest of each put that a final member acknowledged to gauntlet's own clients, with that member.
 fn acknowledged_puts<'a>(run: &Run<'a>, roster: &Roster<'a>) -> BTreeMap<i64, (&'a str, u32)> {
     // A proxy may rewrite keys, and the records of a restored cluster are renumbered.
-    let is_stored_as_sent = run.conformance.covers(ApiArea::Headers)
+    let is_stored_as_sent = run.applies(OptionalRule::RemovedPuts)
         && run.has_planned_traffic()
         && run.replacements().is_empty();
     let mut puts = BTreeMap::new();

@@ -99,7 +99,11 @@ pub(super) fn deleted_snapshot(run: &Run<'_>, finding: &Finding, since: u64) -> 
 }
 
 /// The record has no time, since the WAL is read after the crash. The index in the message connects the two.
-pub(super) fn older_snapshot_last(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+pub(super) fn saved_older_snapshot(
+    run: &Run<'_>,
+    finding: &Finding,
+    since: u64,
+) -> Option<Trigger> {
     if !released::has_snapshot_files(run) {
         return Some(unrecorded(since));
     }
