@@ -133,7 +133,7 @@ pub const SCHEMA_MAJOR: u32 = 1;
 ///   `saved_received_snapshot`, `applied_snapshot`, `shifted_clock` and `retried_read_index`, `wal.json`, and `trigger`,
 ///   `observed` and a crash's `role` and `transfer` in the story's `guarantees`.
 /// * 1.16: the effects `closed_old_database`, `deleted_received_snapshot`, `saved_older_snapshot` and `skips_fsync`,
-///   and `stored_revisions` for every member if one was removed.
+///   and `stored_revisions` with `checksums` for every member if one was removed.
 ///
 /// `plan.toml` has its own version. It has rounds from 1.5, `under_test` and `limits` from 1.7, `more_rounds` from 1.8,
 /// and crash states from 1.9. From 1.10 it has the event `writes`, `delay_threads`, `restore_options`,

@@ -10,6 +10,9 @@ pub struct StoredRevisions {
     pub first: i64,
     /// For each of consecutive revisions, the [digest](Self::digest) of its first change.
     pub digests: Vec<u32>,
+    /// For each of those revisions, a checksum of all its changes, with their leases and versions. Empty unless a member was removed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub checksums: Vec<u32>,
 }
 
 impl StoredRevisions {
@@ -26,7 +29,16 @@ impl StoredRevisions {
 
     /// The digest of a revision, if the list has it.
     pub fn at(&self, revision: i64) -> Option<u32> {
-        let index = usize::try_from(revision.checked_sub(self.first)?).ok()?;
-        self.digests.get(index).copied()
+        self.digests.get(self.index_of(revision)?).copied()
+    }
+
+    /// The checksum of a revision, if the list has it.
+    #[doc(hidden)]
+    pub fn checksum_at(&self, revision: i64) -> Option<u32> {
+        self.checksums.get(self.index_of(revision)?).copied()
+    }
+
+    fn index_of(&self, revision: i64) -> Option<usize> {
+        usize::try_from(revision.checked_sub(self.first)?).ok()
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A failure counts only if its member was healthy: it acknowledged a write promptly meanwhile or right afterwards, the term
 //! stayed the same, no request of a working kind failed on it, and no step held a thread. Rejections do not count, and other
-//! checks judge them. Nor do timeouts that are too short, or those of calls that may block.
+//! checks judge them. Nor do timeouts that are too short, or those of calls that may block or be expensive.
 //!
 //! Only gauntlet's own traffic is judged. A hunt or a user's program may send requests that cannot succeed.
 
@@ -13,7 +13,7 @@ use api::errors::{code, is_learner, messages};
 use super::findings::{Findings, Rule};
 use super::served::HeldTime;
 use crate::history::words::{and, count, moment};
-use crate::history::{ErrorOrigin, LockRequest, Outcome, Request, time_allowance};
+use crate::history::{ErrorOrigin, LockRequest, Outcome, Request, TxnOp, time_allowance};
 use crate::run::{Class, Op, OptionalRule, Run, error_text, is_last_word, is_unimplemented};
 use crate::verdict::{Finding, FindingKind, Guarantee};
 
@@ -218,6 +218,21 @@ fn may_block(op: &Op<'_>) -> bool {
     )
 }
 
+/// Whether a request covers a range of keys, so that its cost grows with the data, and no timeout is certainly long enough.
+fn covers_range(op: &Op<'_>) -> bool {
+    let is_range = |inner: &TxnOp| match inner {
+        TxnOp::Range(range) => !range.range_end.is_empty(),
+        TxnOp::Delete(delete) => !delete.range_end.is_empty(),
+        TxnOp::Put(_) | TxnOp::Txn(_) => false,
+    };
+    match op.request {
+        Request::Range(range) => !range.range_end.is_empty(),
+        Request::Delete(delete) => !delete.range_end.is_empty(),
+        Request::Txn(txn) => txn.ops().any(is_range),
+        _ => false,
+    }
+}
+
 /// Whether the client stopped waiting. A watch then ends without an error.
 fn was_given_up(op: &Op<'_>) -> bool {
     match op.outcome {
@@ -302,7 +317,8 @@ impl<'a> Health<'a> {
         let mut proofs = Vec::new();
         let mut earliest_call = 0;
         for op in failures {
-            if op.call < earliest_call || was_given_up(op) && (may_block(op) || may_be_contended) {
+            let may_be_slow = may_block(op) || may_be_contended || covers_range(op);
+            if op.call < earliest_call || was_given_up(op) && may_be_slow {
                 continue;
             }
             let Some(write) = self.witness(op) else {

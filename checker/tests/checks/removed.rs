@@ -73,6 +73,24 @@ fn a_removed_member_with_another_write_has_diverged() {
 }
 
 #[test]
+fn a_removed_member_that_lacks_a_later_change_of_a_revision_has_diverged() {
+    let mut records = with_removed(2, WRITTEN);
+    for record in &mut records.observations.list {
+        if let ObservationRecord::Effect(effect) = record
+            && let EffectKind::StoredRevisions(list) = &mut effect.effect
+        {
+            list.checksums.clone_from(&list.digests);
+            if effect.member == "m3" {
+                list.checksums[2] += 1;
+            }
+        }
+    }
+    let report = expect(&records, Converges, Violated);
+    says(&report, &["m3, which was removed", "4 than m1 and m2"]);
+    assert_eq!(strict_violations(&records, Converges), ["content"]);
+}
+
+#[test]
 fn acknowledged_puts_stand_in_for_compacted_revisions() {
     for (values, verdict) in [("abc", Holds), ("ac", Violated)] {
         let records = with_databases(&[("m1", 7, "f"), ("m2", 7, "f"), ("m3", 2, values)]);
@@ -101,6 +119,10 @@ fn a_member_that_cannot_be_compared_is_a_gap() {
         (
             with_databases(&[("m1", 7, "f"), ("m3", 2, "ab")]),
             "the final members have none of the revisions",
+        ),
+        (
+            with_databases(&[("m1", 3, "bcdef"), ("m3", 2, "ab")]),
+            "the final members have compacted some of the revisions",
         ),
         (forced, "the cluster was replaced"),
         (damaged, "a step altered members' files"),

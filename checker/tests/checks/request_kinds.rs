@@ -1,6 +1,6 @@
 //! A kind of request that never succeeds on a healthy cluster violates `live`.
 
-use checker::history::{LockRequest, Request, TxnRequest, WatchRequest};
+use checker::history::{LockRequest, RangeRequest, Request, TxnOp, TxnRequest, WatchRequest};
 use checker::judge::Options;
 use checker::run::{About, Conformance, Recorded, Run};
 use checker::verdict::{Exit, Guarantee, Judgement, Verdict};
@@ -91,7 +91,16 @@ fn rejections_blocking_calls_and_short_timeouts_are_not_failures() {
     let no_space = End::Error((8, "etcdserver: mvcc: database space exceeded"));
     let grant = Request::LeaseGrant { id: 7, ttl: 2 };
     let observe = Request::Lock(LockRequest::Observe { name: "e".into() });
+    let scan = Request::Txn(TxnRequest {
+        success: vec![TxnOp::Range(RangeRequest {
+            key: "a".into(),
+            range_end: "z".into(),
+            ..RangeRequest::default()
+        })],
+        ..TxnRequest::default()
+    });
     for (request, wait_ms, end) in [
+        (scan, 1000, End::Timeout),
         (KEEP_ALIVE, 0, End::Error(DENIED)),
         (KEEP_ALIVE, 0, End::Error((12, "unknown service"))),
         (KEEP_ALIVE, 200, End::Timeout),

@@ -188,6 +188,26 @@ fn disarming_a_hold_at_a_failpoint_lasts_until_its_sleep_ends() {
 }
 
 #[test]
+#[ignore = "needs Go"]
+fn watches_are_not_blamed_for_sleeps_at_a_failpoint() {
+    for steps in [
+        r#"{ do = 'gofail', after = '500 ms', target = 'm1', failpoint = 'beforeSendWatchResponse', terms = '1*sleep("7s")' },
+        { do = 'sleep', after = '7 s' }"#,
+        "{ do = 'arm', after = '500 ms', target = 'm1', fault = 'f', point = 'beforeSendWatchResponse', act = 'hold', for = '7 s', times = 2 },
+        { do = 'disarm', when = { hit = 'f' }, after = '1 s', fault = 'f' }",
+    ] {
+        let scenario = format!(
+            "name = 's'\ntitle = 'S'\ncluster.members = 1
+            traffic = {{ profile = 'watches', clients = 2, rate = 20 }}
+            step = [{steps}]"
+        );
+        let gauntlet = Gauntlet::new();
+        std::fs::write(gauntlet.out.path().join("s.toml"), scenario).unwrap();
+        assert_eq!(gauntlet.run(&["s.toml", "--store", GOFAIL]).1, 0, "{steps}");
+    }
+}
+
+#[test]
 #[ignore = "slow"]
 fn a_sleep_that_outlasts_the_run_does_not_violate_live() {
     assert_eq!(run_hold("embedded", "1 h", "").0, 0);

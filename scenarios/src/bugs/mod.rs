@@ -256,6 +256,11 @@ impl Bug {
         self.defect.is_some() || !self.shows.is_empty()
     }
 
+    #[doc(hidden)]
+    pub fn is_rare(&self) -> bool {
+        self.rare
+    }
+
     /// Whether the bug cannot be the cause of a failure that most runs of this scenario have.
     #[doc(hidden)]
     pub fn is_rare_in(&self, scenario: &str) -> bool {

@@ -14,11 +14,15 @@ use crate::history::{
 use crate::run::{Op, OptionalRule, Roster, Run};
 use crate::verdict::{Finding, FindingKind, Gap};
 
+const COMPACTED: &str = "the final members have compacted some of the revisions";
+
 /// The digest of the write at each revision.
 type Digests = BTreeMap<i64, u32>;
 
 enum Comparison<'a> {
     Same,
+    /// The same, except for revisions of which nothing is known.
+    SameInPart,
     /// The member never stored a revision.
     Empty,
     Impossible(&'static str),
@@ -37,6 +41,10 @@ pub(super) fn compare(run: &Run<'_>, findings: &mut Findings) {
     for (member, comparison) in compare_all(run, !findings.has_violation()) {
         match comparison {
             Comparison::Same => findings.judged(1, "removed member"),
+            Comparison::SameInPart => {
+                findings.judged(1, "removed member");
+                findings.not_judged(Gap::NotExposed, 1, "partly compared member", COMPACTED);
+            }
             Comparison::Empty => {}
             Comparison::Impossible(why) => {
                 findings.not_judged(Gap::NotExposed, 1, "removed member", why);
@@ -54,9 +62,12 @@ pub(super) fn compare(run: &Run<'_>, findings: &mut Findings) {
 pub fn why_removed_members_are_uncompared(run: &Run<'_>) -> Vec<&'static str> {
     let mut reasons = Vec::new();
     for (_, comparison) in compare_all(run, true) {
-        if let Comparison::Impossible(why) = comparison
-            && !reasons.contains(&why)
-        {
+        let why = match comparison {
+            Comparison::Impossible(why) => why,
+            Comparison::SameInPart => COMPACTED,
+            Comparison::Same | Comparison::Empty | Comparison::Differs(_) => continue,
+        };
+        if !reasons.contains(&why) {
             reasons.push(why);
         }
     }
@@ -163,12 +174,17 @@ impl<'a> Expected<'a> {
     }
 
     fn compare(&self, list: &StoredRevisions) -> Comparison<'a> {
-        let mut has_common_revision = false;
+        let mut compared = 0;
         for (revision, digest) in digests(list) {
             let known = self.at(revision);
-            has_common_revision |= !known.is_empty();
+            if known.is_empty() {
+                continue;
+            }
+            compared += 1;
             // If the final members differ from each other, that is reported, and any of them may be right.
-            if !known.is_empty() && known.iter().all(|(_, other)| *other != digest) {
+            if known.iter().all(|(_, other)| *other != digest)
+                || self.has_other_checksum(list, revision)
+            {
                 let others: Vec<_> = known.iter().map(|(member, _)| *member).collect();
                 return Comparison::Differs(Difference {
                     revision,
@@ -177,11 +193,21 @@ impl<'a> Expected<'a> {
                 });
             }
         }
-        if has_common_revision {
-            Comparison::Same
-        } else {
-            Comparison::Impossible("the final members have none of the revisions")
+        match compared {
+            0 => Comparison::Impossible("the final members have none of the revisions"),
+            all if all == list.digests.len() => Comparison::Same,
+            _ => Comparison::SameInPart,
         }
+    }
+
+    /// Whether a revision's changes differ from those of all final members that have it.
+    fn has_other_checksum(&self, list: &StoredRevisions, revision: i64) -> bool {
+        let lists = self.lists.iter();
+        let others: Vec<_> = lists
+            .filter_map(|(_, other)| other.checksum_at(revision))
+            .collect();
+        list.checksum_at(revision)
+            .is_some_and(|own| !others.is_empty() && !others.contains(&own))
     }
 
     /// Tells a member that has skipped writes from one that has additional writes, by where the writes that follow the

@@ -26,8 +26,11 @@ const STARTUP_LIMIT: Duration = Duration::from_secs(30);
 /// More than a pipe holds, so that writing this much waits for the reader.
 const INPUT_BYTES: usize = 1 << 20;
 
-/// Nothing can end a failpoint's sleep, so a longer hold uses its function if it can.
+/// Nothing can end a failpoint's sleeps, so a hold whose sleeps can take longer uses its function if it can.
 const SLEEP_MAX: Duration = Duration::from_secs(10);
+
+/// The most goroutines that are assumed to wait at a failpoint for their turn to sleep.
+pub(crate) const WAITING_GOROUTINES: u64 = 10;
 
 /// The failpoints of each gofail build that has been resolved.
 fn lists() -> MutexGuard<'static, BTreeMap<PathBuf, Vec<String>>> {
@@ -55,7 +58,7 @@ pub(crate) fn bind<'a>(
 ) -> Result<Binding<'a>, String> {
     let binding = arm.binding_among(store, &failpoints_of(store, binary))?;
     if let (Binding::Point(_), Some(place)) = (binding, &arm.at)
-        && hold_time(&arm.act) > Some(SLEEP_MAX)
+        && total_sleep(arm) > Some(SLEEP_MAX)
         && store.kind == StoreKind::Etcd
         && functions::find_functions(arm, binary).is_ok()
         && Capability::Symbols.probe_once(&launcher()).is_ok()
@@ -63,6 +66,15 @@ pub(crate) fn bind<'a>(
         return Ok(Binding::Place(place));
     }
     Ok(binding)
+}
+
+/// How long a hold's sleeps can go on once its failpoint is cleared.
+fn total_sleep(arm: &Arm) -> Option<Duration> {
+    let sleeps = match arm.times {
+        0 => WAITING_GOROUTINES,
+        times => times.min(WAITING_GOROUTINES),
+    };
+    Some(hold_time(&arm.act)?.saturating_mul(sleeps as u32))
 }
 
 /// Reads the failpoints of a binary of etcd, for [`failpoints_of`]. After an error, the binary counts as having none.

@@ -76,7 +76,7 @@ use scenarios::plan::{ClusterPlan, Network, Planted, StorePin};
 use tokio::sync::{Mutex, watch};
 
 pub(crate) use self::alone::{ETCD_TIMING, LoneMember, LoneSetup};
-pub(crate) use self::binding::{bind, failpoints_of, read_failpoints};
+pub(crate) use self::binding::{WAITING_GOROUTINES, bind, failpoints_of, read_failpoints};
 pub(crate) use self::client_links::ClientLinkFault;
 pub(crate) use self::database::has_valid_checksum;
 pub(crate) use self::delays::DelayedProcess;

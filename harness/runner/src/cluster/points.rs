@@ -266,6 +266,10 @@ impl Cluster {
         Ok(format!("{failpoint} is {terms}"))
     }
 
+    pub(crate) async fn failpoint_endpoint(&self, name: &str) -> Option<Gofail> {
+        self.of(name, endpoint_of).await.flatten()
+    }
+
     /// A future that resolves to `Some(true)` when the member's current process first hits the failpoint, to
     /// `Some(false)` if it is killed before, and to `None` if that cannot be known.
     pub(crate) async fn first_failpoint_hit(
@@ -273,7 +277,7 @@ impl Cluster {
         name: &str,
         failpoint: &str,
     ) -> anyhow::Result<impl Future<Output = Option<bool>> + use<>> {
-        let points = self.of(name, endpoint_of).await.flatten();
+        let points = self.failpoint_endpoint(name).await;
         let (Some(points), Some(process)) = (points, self.process(name).await) else {
             bail!("{name} does not serve failpoints");
         };

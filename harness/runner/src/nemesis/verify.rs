@@ -38,7 +38,6 @@ use std::time::{Duration, Instant};
 use anyhow::bail;
 use checker::history::{FaultAction, FaultPhase, Purpose};
 use deploy::{Reachability, accepts_connections, probe};
-use failpoints::gofail::{Action, Terms};
 use failpoints::network::Link;
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
@@ -223,22 +222,18 @@ impl Nemesis {
             self.deferred.0.lock().await.set_failpoints.remove(&key);
             return Ok(detail);
         }
-        let process = cluster.process(member).await;
-        if let Some(process) = &process {
+        if let Some(process) = cluster.process(member).await {
             let mut deferred = self.deferred.0.lock().await;
-            deferred.set_failpoints.insert(key, process.clone());
+            deferred.set_failpoints.insert(key, process);
         }
-        let longest_sleep = longest_sleep(&terms.parse()?);
-        let sleeps = self.faults.sleeps.clone();
+        self.follow_sleeps(step, member, failpoint, &terms.parse()?)
+            .await;
         let first_hit = cluster.first_failpoint_hit(member, failpoint).await?;
         let recorder = self.admin.recorder().clone();
         let (members, hit) = ([member.to_owned()], format!("{failpoint}: hit"));
         let task = tokio::spawn(async move {
             let was_hit = first_hit.await;
             if was_hit == Some(true) {
-                if let (Some(process), Some(length)) = (&process, longest_sleep) {
-                    sleeps.add(None, &members[0], process, length);
-                }
                 let recorded = recorder.fault(
                     step,
                     FaultAction::Hit.name(),
@@ -306,12 +301,4 @@ impl Nemesis {
         }
         Ok(())
     }
-}
-
-fn longest_sleep(terms: &Terms) -> Option<Duration> {
-    let lengths = terms.terms().iter().filter_map(|term| match term.action {
-        Action::Sleep(length) => Some(length),
-        _ => None,
-    });
-    lengths.max()
 }

@@ -1,6 +1,7 @@
 //! Records the revisions in stopped members' databases, from which the checker learns where writes without a response
 //! took effect, and whether removed members had diverged.
 
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::path::Path;
 
 use checker::history::{Effect, EffectKind, ObservationRecord, StoredRevisions};
@@ -42,10 +43,11 @@ fn read_all(dir: &Path) -> Vec<(String, StoredRevisions)> {
         .collect()
 }
 
-/// Each distinct list that is not empty, with the first member that has it.
+/// Each distinct list that is not empty, without checksums, and with the first member that has it.
 fn distinct(all: Vec<(String, StoredRevisions)>) -> Vec<(String, StoredRevisions)> {
     let mut lists = Vec::new();
-    for (name, list) in all {
+    for (name, mut list) in all {
+        list.checksums.clear();
         if !list.digests.is_empty() && lists.iter().all(|(_, other)| *other != list) {
             lists.push((name, list));
         }
@@ -66,20 +68,33 @@ fn read(data: &Path) -> Option<StoredRevisions> {
     if member.meta.compacted() > 0 {
         list.first = member.meta.compacted().saturating_add(1);
     }
-    for row in rows.filter(|row| row.main > member.meta.compacted() && row.sub == 0) {
+    let mut changes = DefaultHasher::new();
+    for row in rows.filter(|row| row.main > member.meta.compacted()) {
         if list.digests.is_empty() {
             list.first = row.main;
         }
-        let is_next = row.main.checked_sub(list.first) == Some(list.digests.len() as i64);
-        let Some(kv) = row.key_value().filter(|_| is_next) else {
+        let is_first_change = row.sub == 0;
+        let revisions = list.digests.len() as i64 + i64::from(is_first_change);
+        let Some(kv) = row.key_value() else {
             break;
         };
+        if revisions == 0 || row.main.checked_sub(list.first) != Some(revisions - 1) {
+            break;
+        }
         let value = if row.is_delete {
             None
         } else {
             Some(&kv.value[..])
         };
-        list.digests.push(StoredRevisions::digest(&kv.key, value));
+        let digest = StoredRevisions::digest(&kv.key, value);
+        if is_first_change {
+            list.digests.push(digest);
+            changes = DefaultHasher::new();
+        } else {
+            list.checksums.pop();
+        }
+        (digest, kv.lease, kv.version, kv.create_revision).hash(&mut changes);
+        list.checksums.push(changes.finish() as u32);
     }
     Some(list)
 }
@@ -116,6 +131,18 @@ mod tests {
             .add(b"finishedCompactRev", &revision_key(3, 0))
             .unwrap();
         writer.finish().unwrap();
+    }
+
+    #[test]
+    fn only_the_checksum_covers_a_revisions_later_changes() {
+        let run = tempfile::tempdir().unwrap();
+        let whole = [(4, 0, Some("a")), (4, 1, Some("b")), (5, 0, Some("c"))];
+        write_member(run.path(), "m1", &whole);
+        write_member(run.path(), "m2", &[whole[0], whole[2]]);
+        let [(_, sound), (_, partial)] = read_all(run.path()).try_into().unwrap();
+        assert_eq!(sound.digests, partial.digests);
+        assert_ne!(sound.checksums[0], partial.checksums[0]);
+        assert_eq!(sound.checksums[1..], partial.checksums[1..]);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Records the time in which an `arm` step holds threads of a process. The checks' time limits pause for that time.
+//! Records the time in which an `arm` or `gofail` step holds threads of a process. The checks' time limits pause for that time.
 
 use std::time::Duration;
 
@@ -46,6 +46,16 @@ impl HeldTime {
         let now = self.now();
         self.sleeps_until = now.saturating_add(nanoseconds(length));
         self.since = self.since.or(Some(now));
+    }
+
+    /// Lets further sleeps of this total length follow the current one, if there is one. Returns the time until they end.
+    pub(super) fn add_queued_sleeps(&mut self, length: Duration) -> Option<Duration> {
+        let now = self.now();
+        if self.sleeps_until <= now {
+            return None;
+        }
+        self.sleeps_until = self.sleeps_until.saturating_add(nanoseconds(length));
+        Some(Duration::from_nanos(self.sleeps_until - now))
     }
 
     pub(super) async fn release_thread(&mut self, length: Duration) {

@@ -22,7 +22,7 @@ use tokio::task::JoinHandle;
 
 use self::fallback::PendingKill;
 use self::held_time::HeldTime;
-use self::sleeps::Sleeps;
+use self::sleeps::{SleepingPoint, Sleeps};
 use super::Nemesis;
 use crate::cluster::{Armed, Happening, Happenings, hold_time, tracer_killed};
 
@@ -36,7 +36,7 @@ pub(super) struct Faults {
     table: Arc<Mutex<BTreeMap<String, Fault>>>,
     /// Counts the hits of all faults, to wake waiting steps.
     hits: watch::Sender<u64>,
-    pub(super) sleeps: Sleeps,
+    sleeps: Sleeps,
 }
 
 impl Default for Faults {
@@ -118,6 +118,7 @@ impl Nemesis {
             fault: name.to_owned(),
             kills: false,
             hold: None,
+            times: 0,
             table: Arc::downgrade(&self.faults.table),
             hits: self.faults.hits.clone(),
             sleeps: self.faults.sleeps.clone(),
@@ -159,6 +160,7 @@ impl Nemesis {
             let watcher = FaultWatcher {
                 kills: arm.act.kills(),
                 hold,
+                times: arm.times,
                 ..self.fault_watcher(step, &arm.fault)
             };
             let ((stop, stopped), slot) = (oneshot::channel(), Arc::default());
@@ -332,6 +334,8 @@ struct FaultWatcher {
     kills: bool,
     /// The longest time for which a hit holds its thread, if it does.
     hold: Option<Duration>,
+    /// How often the fault fires; 0 if that is unlimited.
+    times: u64,
     /// Weak, because the table holds the sender that stops this watcher. A canceled run only drops the table.
     table: Weak<Mutex<BTreeMap<String, Fault>>>,
     hits: watch::Sender<u64>,
@@ -379,6 +383,15 @@ impl FaultWatcher {
         mut stopped: oneshot::Receiver<()>,
     ) {
         let mut held = HeldTime::new(self.recorder.clone(), self.step, &armed.member);
+        let point = self.hold.map(|length| SleepingPoint {
+            sleeps: self.sleeps.clone(),
+            fault: Some(self.fault.clone()),
+            member: armed.member.clone(),
+            process: armed.process.clone(),
+            length,
+            times: self.times,
+        });
+        let mut hits = 0;
         let mut recorded = 0;
         loop {
             let happening = tokio::select! {
@@ -391,24 +404,22 @@ impl FaultWatcher {
                 }
             };
             let hit = match happening {
-                None => return held.finish(armed.process.is_running()).await,
+                None => {
+                    if let Some(point) = &point {
+                        point.add_remaining(&mut held, hits);
+                    }
+                    return held.finish(armed.process.is_running()).await;
+                }
                 Some(Happening::TracerKilled) => {
                     let why = tracer_killed(&armed.member);
                     return self.recorder.fail(why);
                 }
                 Some(Happening::Hit { number, times, at }) => {
-                    match (self.hold, &at) {
+                    hits += times;
+                    match (&point, &at) {
                         (Some(_), Some(_)) => held.add_thread(),
                         // A failpoint does not report the end of its sleep.
-                        (Some(sleep), None) => {
-                            held.add_sleep(sleep);
-                            self.sleeps.add(
-                                Some(&self.fault),
-                                &armed.member,
-                                &armed.process,
-                                sleep,
-                            );
-                        }
+                        (Some(point), None) => point.begin_sleep(&mut held),
                         (None, _) => {}
                     }
                     self.count(times, self.kills.then_some(&armed.process))

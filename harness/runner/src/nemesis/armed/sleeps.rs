@@ -1,15 +1,23 @@
 //! Follows the threads that sleep at failpoints. Clearing a failpoint does not wake them, so the fault lasts until they do.
+//!
+//! gofail sleeps under the failpoint's lock. Goroutines that wait for that lock still use the cleared terms, and are no longer
+//! counted. So if a failpoint is cleared during a sleep, its remaining sleeps count as taking place.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use failpoints::gofail::{Action, GofailError, Modifier, Terms};
 use failpoints::process::Handle;
-use tokio::time::timeout_at;
+use tokio::time::{timeout, timeout_at};
 
+use super::held_time::HeldTime;
+use crate::cluster::WAITING_GOROUTINES;
 use crate::nemesis::Nemesis;
 
 /// A sleep that has more time left is not waited for.
 const WAIT_MAX: Duration = Duration::from_secs(120);
+
+const POLL: Duration = Duration::from_millis(50);
 
 #[derive(Clone)]
 struct Sleep {
@@ -21,7 +29,7 @@ struct Sleep {
 }
 
 #[derive(Clone, Default)]
-pub(in crate::nemesis) struct Sleeps(Arc<Mutex<Vec<Sleep>>>);
+pub(super) struct Sleeps(Arc<Mutex<Vec<Sleep>>>);
 
 impl Sleeps {
     /// The sleeps that have not ended.
@@ -29,22 +37,6 @@ impl Sleeps {
         let mut sleeps = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         sleeps.retain(|sleep| sleep.end > Instant::now() && sleep.process.is_running());
         sleeps
-    }
-
-    /// Notes a sleep that has just begun.
-    pub(in crate::nemesis) fn add(
-        &self,
-        fault: Option<&str>,
-        member: &str,
-        process: &Handle,
-        length: Duration,
-    ) {
-        self.current().push(Sleep {
-            fault: fault.map(str::to_owned),
-            member: member.to_owned(),
-            process: process.clone(),
-            end: Instant::now() + length,
-        });
     }
 
     pub(super) fn is_any_left(&self) -> bool {
@@ -68,7 +60,109 @@ impl Sleeps {
     }
 }
 
+/// One failpoint of one process, at which hits sleep.
+pub(super) struct SleepingPoint {
+    pub(super) sleeps: Sleeps,
+    /// `None` for a `gofail` step.
+    pub(super) fault: Option<String>,
+    pub(super) member: String,
+    pub(super) process: Handle,
+    pub(super) length: Duration,
+    /// How often the failpoint can sleep; 0 if that is unlimited.
+    pub(super) times: u64,
+}
+
+impl SleepingPoint {
+    /// Notes a sleep that has just begun.
+    pub(super) fn begin_sleep(&self, held: &mut HeldTime) {
+        held.add_sleep(self.length);
+        self.sleep_for(self.length);
+    }
+
+    /// Notes the sleeps that may still follow, once the failpoint has been cleared after this many.
+    pub(super) fn add_remaining(&self, held: &mut HeldTime, hits: u64) {
+        let remaining = self.times.saturating_sub(hits).min(WAITING_GOROUTINES) as u32;
+        if let Some(left) = held.add_queued_sleeps(self.length.saturating_mul(remaining)) {
+            self.sleep_for(left);
+        }
+    }
+
+    fn sleep_for(&self, length: Duration) {
+        self.sleeps.current().push(Sleep {
+            fault: self.fault.clone(),
+            member: self.member.clone(),
+            process: self.process.clone(),
+            end: Instant::now() + length,
+        });
+    }
+}
+
+/// The longest sleep among these terms, and the value of [`SleepingPoint::times`]. `None` if no term sleeps.
+fn sleeps_in(terms: &Terms) -> Option<(Duration, u64)> {
+    let mut longest = None;
+    let mut times = Some(0);
+    for term in terms.terms() {
+        if let Action::Sleep(length) = term.action {
+            longest = longest.max(Some(length));
+            let limit = term.modifiers.iter().find_map(|modifier| match modifier {
+                Modifier::Times(limit) => Some(u64::from(*limit)),
+                Modifier::Percent(_) => None,
+            });
+            times = times.zip(limit).map(|(sum, limit)| sum + limit);
+        }
+    }
+    Some((longest?, times.unwrap_or(0)))
+}
+
 impl Nemesis {
+    /// Follows the sleeps of a `gofail` step in the background, until its failpoint is cleared or its process exits.
+    pub(in crate::nemesis) async fn follow_sleeps(
+        &self,
+        step: usize,
+        member: &str,
+        failpoint: &str,
+        terms: &Terms,
+    ) {
+        let cluster = self.admin.cluster();
+        let (Some((length, times)), Some(endpoint), Some(process)) = (
+            sleeps_in(terms),
+            cluster.failpoint_endpoint(member).await,
+            cluster.process(member).await,
+        ) else {
+            return;
+        };
+        let point = SleepingPoint {
+            sleeps: self.faults.sleeps.clone(),
+            fault: None,
+            member: member.to_owned(),
+            process,
+            length,
+            times,
+        };
+        let mut held = HeldTime::new(self.admin.recorder().clone(), step, member);
+        let failpoint = failpoint.to_owned();
+        tokio::spawn(async move {
+            let mut hits = 0;
+            while point.process.is_running() {
+                match endpoint.count(&failpoint).await {
+                    Ok(Some(count)) if count > hits => {
+                        hits = count;
+                        point.begin_sleep(&mut held);
+                    }
+                    Ok(Some(count)) if count == hits => {}
+                    Err(GofailError::Unreachable { .. }) => {}
+                    // The failpoint was cleared or set again, or this gofail does not count hits.
+                    _ => break,
+                }
+                if timeout(POLL, held.wait_until_due()).await.is_ok() {
+                    held.record().await;
+                }
+            }
+            point.add_remaining(&mut held, hits);
+            held.finish(point.process.is_running()).await;
+        });
+    }
+
     /// Ends every sleep, if need be by killing its member, which healing then restarts.
     pub(super) async fn end_sleeps(&self) -> anyhow::Result<()> {
         let cluster = self.admin.cluster();
@@ -80,5 +174,22 @@ impl Nemesis {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sleeps_are_limited_only_if_every_sleeping_term_is() {
+        for (terms, expected) in [
+            ("1*panic", None),
+            ("2*sleep(100)->1*off->3*sleep(300)", Some((300, 5))),
+            ("2*sleep(300)->50.0%sleep(100)", Some((300, 0))),
+        ] {
+            let expected = expected.map(|(millis, times)| (Duration::from_millis(millis), times));
+            assert_eq!(sleeps_in(&terms.parse().unwrap()), expected, "{terms}");
+        }
     }
 }
