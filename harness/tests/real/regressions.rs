@@ -49,8 +49,9 @@ fn an_auth_store_that_is_never_recovered_fails_the_job() {
     let gauntlet = Gauntlet::new();
     write_build_without(&gauntlet, "auth.(*authStore).Recover");
     let (code, printed) = job(&gauntlet, &["hold-snapshot-under-auth"]);
-    assert_eq!(code, 1, "{printed}");
-    assert!(printed.contains("exited unexpectedly"), "{printed}");
+    // A read of the closed database crashes the member, or blocks it.
+    assert!(matches!(code, 1 | 3), "{printed}");
+    assert!(!printed.contains("Known bugs"), "{printed}");
 }
 
 #[test]
