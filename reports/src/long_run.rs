@@ -28,11 +28,11 @@ impl SealedSegments {
 /// Summarises a segment, given its own verdict.
 pub fn summarize_segment(plan: &Plan, run: &Run<'_>, own: &Judgement) -> SegmentSummary {
     let healed = run.phase_at(Phase::Heal).unwrap_or(u64::MAX);
-    let spans = faults::spans(run.steps(), healed);
+    let spans = faults::spans(Some(plan), run.steps(), healed);
     SegmentSummary::of(
         run,
         own,
-        faults::count_effective_since(plan, &spans, measure::segment_start(run)),
+        faults::count_landed_since(&spans, measure::segment_start(run)),
     )
 }
 

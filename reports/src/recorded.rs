@@ -73,8 +73,7 @@ impl<'a> Recorded<'a> {
         }
         recorded.end = recorded.last_moment();
         let healed = run.phase_at(Phase::Heal).unwrap_or(recorded.end);
-        recorded.faults = crate::faults::spans(run.steps(), healed);
-        crate::faults::describe_triggers(report.plan, &mut recorded.faults);
+        recorded.faults = crate::faults::spans(Some(report.plan), run.steps(), healed);
         recorded.members = recorded.member_names();
         recorded
     }

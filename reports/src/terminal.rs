@@ -164,6 +164,12 @@ pub(crate) fn write_steps(text: &mut Text<'_>, story: &Story, limits: &Limits) {
 
 fn write_pass(text: &mut Text<'_>, story: &Story) {
     let mut extent = Vec::new();
+    extent.extend(
+        story
+            .guarantees
+            .members
+            .map(|members| count(members as usize, "member")),
+    );
     if story.faults > 0 {
         extent.push(count(story.faults as usize, "fault"));
     }

@@ -1,38 +1,33 @@
 //! Derives a plan that repeats one of its steps, so that a rare failure in that step has more chances.
 
+use checker::history::FaultAction;
+use checker::history::action_traits::Role;
+
 use crate::check;
 use crate::plan::{Action, Plan, Step, StepPhase};
 
 /// The most steps that are repeated together.
 const LOOP_MAX: usize = 12;
 
-/// Actions that undo each other, besides those that the table of actions links by `until`.
-const OPPOSITES: [(&str, &str); 5] = [
-    ("clients_pause", "clients_resume"),
-    ("alarm_raise", "alarm_clear"),
-    ("auth_disable", "auth_enable"),
-    ("grant_permission", "revoke_permission"),
-    ("arm", "disarm"),
-];
-
 /// Whether the steps undo each fault that they inject, and no other.
 fn is_balanced(steps: &[Step]) -> bool {
-    let mut awaited = Vec::new();
+    let mut awaited: Vec<&[FaultAction]> = Vec::new();
     for step in steps {
-        let about = step.action.about();
-        // Their expectations need not hold a second time.
-        let has_expectation = matches!(step.action, Action::Request(_) | Action::Expect(_));
-        if has_expectation || step.phase != StepPhase::Traffic {
+        let traits = step.action.traits();
+        // An expectation need not hold a second time.
+        if traits.role == Role::Expectation || step.phase != StepPhase::Traffic {
             return false;
         }
-        if about.after.is_some() || OPPOSITES.iter().any(|(_, undo)| *undo == about.name) {
-            let Some(position) = awaited.iter().position(|name| *name == about.name) else {
-                return false;
-            };
+        let kind = step.action.kind();
+        if let Some(position) = awaited.iter().position(|ends| ends.contains(&kind)) {
             awaited.remove(position);
+        } else if kind == FaultAction::Heal {
+            awaited.clear();
+        } else if traits.ends_fault() {
+            return false;
+        } else if !traits.ended_by().is_empty() {
+            awaited.push(traits.ended_by());
         }
-        let opposite = OPPOSITES.iter().find(|(action, _)| *action == about.name);
-        awaited.extend(about.until.or(opposite.map(|(_, undo)| *undo)));
     }
     awaited.is_empty()
 }
@@ -43,10 +38,7 @@ impl Plan {
     #[doc(hidden)]
     pub fn with_looped_step(&self, index: usize, added_max: usize) -> Option<Self> {
         let is_wait = |step: &Step| {
-            matches!(
-                step.action,
-                Action::Sleep | Action::WaitCaughtUp { .. } | Action::DelayThreads(_)
-            )
+            step.action.kind().is_wait() || matches!(step.action, Action::DelayThreads(_))
         };
         let index = self
             .steps

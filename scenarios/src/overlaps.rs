@@ -1,7 +1,7 @@
 //! Generates the short scenarios in which reads overlap with changes of the state that they read.
 //!
 //! In ordinary traffic every client soon waits for a write, so none enters the window of a race with the apply loop. Here
-//! the [readers](READERS) are clients of their own. Each kind meets every [change](CHANGES), in two workloads: one member
+//! the [readers](READERS) are clients of their own. Each kind meets every change of `compose/faults.toml`, in two workloads: one member
 //! serves far more requests than three, so it gets all changes that need no cluster.
 //!
 //! The `-cluster` scenarios need ptrace, because they set `shrink`. The readers `serializable` and `logins` run with
@@ -10,6 +10,7 @@
 use std::sync::LazyLock;
 
 use crate::Scenario;
+use crate::compose::{Generator, inline_episodes};
 use crate::workloads::CATCH_UP_ENTRIES;
 
 /// Whether a scenario is one of these workloads.
@@ -102,78 +103,6 @@ const READERS: [Reader; 5] = [
     },
 ];
 
-#[derive(Clone, Copy, PartialEq)]
-enum Needs {
-    Nothing,
-    Auth,
-    Cluster,
-}
-
-struct Change {
-    needs: Needs,
-    /// Inline tables without their braces.
-    steps: &'static [&'static str],
-}
-
-/// Besides these, the backend commits every 10 ms, and the writing clients compact.
-const CHANGES: [Change; 7] = [
-    Change {
-        needs: Needs::Nothing,
-        steps: &[
-            r#"do = "puts", when = { writes = 15, within = "30 s" }, count = 16, prefix = "k/""#,
-            r#"do = "compact""#,
-        ],
-    },
-    Change {
-        needs: Needs::Nothing,
-        steps: &[
-            r#"do = "defragment", after = "20..80 ms", target = "m1""#,
-            r#"do = "snapshot", after = "20..80 ms", target = "m1""#,
-        ],
-    },
-    Change {
-        needs: Needs::Nothing,
-        steps: &[r#"do = "lease_churn", after = "20..80 ms", count = 2, prefix = "k/""#],
-    },
-    Change {
-        needs: Needs::Auth,
-        steps: &[
-            r#"do = "grant_permission", after = "20..80 ms", user = "bob", prefix = "more/""#,
-            r#"do = "revoke_permission", after = "20..80 ms", user = "bob", prefix = "more/""#,
-        ],
-    },
-    // A follower installs a snapshot while it defragments. Its restart shows what it has kept.
-    Change {
-        needs: Needs::Cluster,
-        steps: &[
-            r#"do = "cut", target = "follower", as = "away""#,
-            r#"do = "puts", count = 50, prefix = "k/""#,
-            // By then it has lost its leader, and the next heartbeat is followed by the snapshot.
-            r#"do = "heal_network", after = "600 ms", target = "away""#,
-            r#"do = "defragment", when = { follows = "away" }, after = "0..10 ms", target = "away""#,
-            r#"do = "wait_caught_up", target = "away", timeout = "20 s""#,
-            r#"do = "kill", after = "100 ms", target = "away""#,
-            r#"do = "restart", target = "away""#,
-        ],
-    },
-    Change {
-        needs: Needs::Cluster,
-        steps: &[
-            r#"do = "move_leader", when = { writes = 10, within = "30 s" }, target = "follower""#,
-        ],
-    },
-    // Slow links prolong a new leader's first moment, and deliver responses of the previous term.
-    Change {
-        needs: Needs::Cluster,
-        steps: &[
-            r#"do = "slow_link", target = "follower", as = "slow", delay = "10..30 ms""#,
-            r#"do = "move_leader", after = "50..100 ms", target = "slow""#,
-            r#"do = "heal_network", after = "100 ms", target = "slow""#,
-            r#"do = "wait_caught_up", when = { writes = 10, within = "30 s" }, target = "all", timeout = "20 s""#,
-        ],
-    },
-];
-
 struct Layout {
     name: &'static str,
     changes: &'static str,
@@ -204,15 +133,19 @@ const LAYOUTS: [Layout; 2] = [
     },
 ];
 
+/// Besides these changes, the backend commits every 10 ms, and the writing clients compact.
 fn steps(reader: &Reader, is_cluster: bool) -> Vec<String> {
-    CHANGES
+    let of_auth = inline_episodes(Generator::AuthChange).filter(|_| reader.has_auth);
+    let (of_cluster, of_member): (Vec<_>, Vec<_>) =
+        inline_episodes(Generator::Change).partition(|change| change.members > 1);
+    let changes: Vec<_> = if is_cluster {
+        of_auth.chain(of_cluster).collect()
+    } else {
+        of_member.into_iter().chain(of_auth).collect()
+    };
+    changes
         .iter()
-        .filter(|change| match change.needs {
-            Needs::Nothing => !is_cluster,
-            Needs::Auth => reader.has_auth,
-            Needs::Cluster => is_cluster,
-        })
-        .flat_map(|change| change.steps)
+        .flat_map(|change| change.open)
         .map(|step| format!("  {{ {step} }},"))
         .collect()
 }

@@ -1,7 +1,7 @@
 //! Generates the short scenarios whose crash states are restarted.
 //!
-//! An *event* is something at which etcd changes how it keeps its data. A [span](SPANS) has a duration, such as a
-//! member's absence; a [point](POINTS) has none. A workload opens its span twice: all points add something during the
+//! An *event* is something at which etcd changes how it keeps its data. A *span* has a duration, such as a
+//! member's absence; a *point* has none. Both are rows of `compose/faults.toml`. A workload opens its span twice: all points add something during the
 //! first opening, and remove it during the second. It then defragments and compacts, and opens two other spans briefly.
 //! The workloads for busy and for sparse traffic choose different ones, so that every span follows every other. WAL
 //! rollover, purge and snapshots need no step: the sizes are so small that they happen all the time.
@@ -13,6 +13,7 @@ use std::fmt::Write as _;
 use std::sync::LazyLock;
 
 use crate::Scenario;
+use crate::compose::{Generator, InlineEpisode, inline_episodes};
 use crate::plan::Plan;
 
 /// The workloads of the `smoke` suite, which have one event each.
@@ -36,121 +37,17 @@ pub fn is_tuning_flag(plan: &Plan, flag: &str) -> bool {
             .any(|(file, text)| file == own_file && text.contains(&quoted))
 }
 
-/// Steps are inline tables without their braces. `PUTS` stands for enough entries to need a snapshot, and `WRITTEN` for
+/// Steps are inline tables without their braces. `"$puts"` stands for enough entries to need a snapshot, and `WRITTEN` for
 /// the event that clients have made [`Traffic::writes`] more writes.
 type Steps = &'static [&'static str];
 
-struct Span {
-    name: &'static str,
-    during: &'static str,
-    open: Steps,
-    close: Steps,
+/// The point that only a cluster without another learner can remove, and the span that has one.
+const LEARNER_POINT: &str = "learner";
+const LEARNER_SPAN: &str = "promotion";
+
+fn spans() -> Vec<&'static InlineEpisode> {
+    inline_episodes(Generator::Span).collect()
 }
-
-const SPANS: [Span; 5] = [
-    Span {
-        name: "restart",
-        during: "a follower is down",
-        open: &[
-            r#"do = "clients_pause""#,
-            r#"do = "terminate", target = "follower", as = "away""#,
-        ],
-        close: &[
-            r#"do = "restart", target = "away""#,
-            r#"do = "clients_resume""#,
-        ],
-    },
-    Span {
-        name: "install",
-        during: "a follower falls behind the leader's log",
-        open: &[
-            r#"do = "cut", target = "follower", as = "away""#,
-            r#"do = "puts", count = PUTS, prefix = "k/""#,
-        ],
-        close: &[
-            r#"do = "heal_network", target = "away""#,
-            r#"do = "wait_caught_up", target = "away", timeout = "20 s""#,
-        ],
-    },
-    Span {
-        name: "election",
-        during: "the leader is dead",
-        open: &[
-            r#"do = "kill", target = "leader", as = "away""#,
-            r#"do = "wait_caught_up", target = "follower""#,
-        ],
-        close: &[r#"do = "restart", target = "away""#],
-    },
-    Span {
-        name: "join",
-        during: "a member joins",
-        open: &[r#"do = "member_add", as = "new""#],
-        close: &[
-            r#"do = "wait_caught_up", target = "new", timeout = "20 s""#,
-            r#"do = "member_remove", after = "200 ms", target = "new""#,
-        ],
-    },
-    Span {
-        name: "promotion",
-        during: "the cluster has a learner",
-        open: &[r#"do = "member_add", learner = true, as = "new""#],
-        close: &[
-            r#"do = "member_promote", target = "new""#,
-            r#"do = "member_remove", after = "200 ms", target = "new""#,
-        ],
-    },
-];
-
-/// The span of a cluster with one member, in which nothing can happen while that member is away.
-const ALONE: Span = Span {
-    name: "alone",
-    during: "the cluster has one member",
-    open: &[],
-    close: &[
-        r#"do = "kill", target = "m1""#,
-        r#"do = "restart", target = "m1""#,
-    ],
-};
-
-struct Point {
-    add: Steps,
-    remove: Steps,
-    /// Whether the point can be removed only by a cluster that has no other learner.
-    is_learner: bool,
-}
-
-/// Points are added in this order, and removed in the opposite one. An alarm lets no put or lease through.
-const POINTS: [Point; 4] = [
-    Point {
-        add: &[
-            r#"do = "lease_churn", count = 1, prefix = "k/""#,
-            r#"do = "compact", behind = 2"#,
-        ],
-        remove: &[r#"do = "lease_churn", count = 1, prefix = "k/""#],
-        is_learner: false,
-    },
-    Point {
-        add: &[
-            r#"do = "request", target = "leader", send = ["user_add", "role_add", "role_grant_permission", "user_grant_role"]"#,
-            r#"do = "grant_permission", user = "alice", prefix = "more/""#,
-        ],
-        remove: &[
-            r#"do = "request", target = "leader", send = ["user_change_password", "role_delete", "user_delete"]"#,
-            r#"do = "revoke_permission", user = "alice", prefix = "more/""#,
-        ],
-        is_learner: false,
-    },
-    Point {
-        add: &[r#"do = "request", target = "leader", send = ["learner_add"]"#],
-        remove: &[r#"do = "request", target = "leader", send = ["member_remove"]"#],
-        is_learner: true,
-    },
-    Point {
-        add: &[r#"do = "alarm_raise", target = "m1""#],
-        remove: &[r#"do = "alarm_clear", target = "m1""#],
-        is_learner: false,
-    },
-];
 
 /// A compaction at a delete that is the latest revision.
 const QUIET_COMPACTION: Steps = &[
@@ -207,7 +104,7 @@ struct Traffic {
     value_bytes: [u32; 2],
     snapshot_count: u32,
     flags: &'static [&'static str],
-    /// The spans that follow the workload's own, as distances in [`SPANS`].
+    /// The spans that follow the workload's own, as distances in [`spans`].
     later: [usize; 2],
 }
 
@@ -264,22 +161,28 @@ struct Workload {
 }
 
 impl Workload {
-    fn of_span(span: &Span, later: &[&Span], traffic: &'static Traffic) -> Self {
-        let is_alone = span.name == ALONE.name;
+    fn of_span(
+        span: &'static InlineEpisode,
+        later: &[&'static InlineEpisode],
+        traffic: &'static Traffic,
+    ) -> Self {
+        let is_alone = span.generator == Generator::LoneSpan;
         let points = || {
-            POINTS
-                .iter()
-                .filter(|point| !point.is_learner || span.name != "promotion")
+            inline_episodes(Generator::Point)
+                .filter(|point| point.name != LEARNER_POINT || span.name != LEARNER_SPAN)
         };
         let mut steps = QUIET_COMPACTION.to_vec();
         steps.extend(
             span.open
                 .iter()
-                .chain(points().flat_map(|point| point.add))
+                .chain(points().flat_map(|point| point.open))
                 .chain(span.close),
         );
         // The second opening needs puts, and so may begin only after the alarm.
-        let (alarm, others) = (POINTS[POINTS.len() - 1].remove, points().rev().skip(1));
+        let (alarm, others) = (
+            points().rev().take(1).flat_map(|point| point.close),
+            points().rev().skip(1),
+        );
         let (before, after) = span.open.split_at(
             span.open
                 .iter()
@@ -295,7 +198,7 @@ impl Workload {
         );
         steps.extend(
             others
-                .flat_map(|point| point.remove)
+                .flat_map(|point| point.close)
                 .chain(span.close)
                 .chain(DEFRAGMENTATION),
         );
@@ -310,7 +213,7 @@ impl Workload {
             name: format!("{PREFIX}{}-{}", span.name, traffic.name),
             title: format!(
                 "Crash states of changes while {}, under {} traffic",
-                span.during, traffic.name
+                span.about, traffic.name
             ),
             traffic,
             members: if is_alone { 1 } else { 3 },
@@ -359,8 +262,11 @@ impl Workload {
             let _ = writeln!(
                 text,
                 "  {{ {} }},",
-                step.replace("PUTS", &(snapshot_count + CATCH_UP_ENTRIES).to_string())
-                    .replace("WRITTEN", &written)
+                step.replace(
+                    "\"$puts\"",
+                    &(snapshot_count + CATCH_UP_ENTRIES).to_string()
+                )
+                .replace("WRITTEN", &written)
             );
         }
         let (profile, auth) = if self.has_auth {
@@ -409,7 +315,11 @@ compact = 0
 }
 
 fn workloads() -> Vec<Workload> {
-    let join = &SPANS[3];
+    let spans = spans();
+    let join = spans
+        .iter()
+        .find(|span| span.name == "join")
+        .expect("faults.toml has this span");
     let mut all = vec![
         Workload {
             traffic: &UNCOMMITTED,
@@ -425,7 +335,7 @@ fn workloads() -> Vec<Workload> {
             "a member that joins with auth on",
             true,
             &[
-                &[r#"do = "puts", count = PUTS, prefix = "k/""#],
+                &[r#"do = "puts", count = "$puts", prefix = "k/""#],
                 join.open,
                 &join.close[..1],
                 &[SETTLE],
@@ -433,13 +343,15 @@ fn workloads() -> Vec<Workload> {
         ),
     ];
     for traffic in [&BUSY, &SPARSE] {
-        for (index, span) in SPANS.iter().enumerate() {
+        for (index, span) in spans.iter().enumerate() {
             let later = traffic
                 .later
-                .map(|distance| &SPANS[(index + distance) % SPANS.len()]);
+                .map(|distance| spans[(index + distance) % spans.len()]);
             all.push(Workload::of_span(span, &later, traffic));
         }
-        all.push(Workload::of_span(&ALONE, &[], traffic));
+        all.extend(
+            inline_episodes(Generator::LoneSpan).map(|span| Workload::of_span(span, &[], traffic)),
+        );
     }
     all
 }
@@ -473,19 +385,18 @@ mod tests {
                 .windows(steps.len())
                 .position(|it| it == steps)
         };
-        for span in &SPANS {
+        for span in spans() {
             let own = Vec::from_iter(all.iter().filter(|workload| {
                 workload
                     .name
                     .starts_with(&format!("{PREFIX}{}-", span.name))
             }));
             assert_eq!(own.len(), 2);
-            let points = POINTS
-                .iter()
-                .filter(|point| !point.is_learner)
-                .flat_map(|point| [point.add, point.remove]);
-            let others = SPANS
-                .iter()
+            let points = inline_episodes(Generator::Point)
+                .filter(|point| point.name != LEARNER_POINT)
+                .flat_map(|point| [point.open, point.close]);
+            let others = spans()
+                .into_iter()
                 .filter(|other| other.name != span.name)
                 .map(|other| other.open);
             for event in points.chain(others).chain([DEFRAGMENTATION]) {
@@ -500,7 +411,11 @@ mod tests {
                     span.name
                 );
                 assert!(
-                    own.iter().any(follows) || event == POINTS[0].remove,
+                    own.iter().any(follows)
+                        || Some(event)
+                            == inline_episodes(Generator::Point)
+                                .next()
+                                .map(|point| point.close),
                     "{} {event:?}",
                     span.name
                 );

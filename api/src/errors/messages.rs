@@ -9,6 +9,17 @@ pub fn is_lease_not_found(message: &str) -> bool {
     message.ends_with("requested lease not found")
 }
 
+/// Whether this is a rejection that the Lock and Election services, and renewals, pass on without its code.
+#[doc(hidden)]
+pub fn is_wrapped_rejection(message: &str) -> bool {
+    let endings = [
+        "database space exceeded",
+        "corrupt cluster",
+        "lease not found",
+    ];
+    endings.iter().any(|ending| message.ends_with(ending))
+}
+
 pub fn is_compacted(message: &str) -> bool {
     message.ends_with("required revision has been compacted")
 }

@@ -24,6 +24,8 @@
 //! Downgrade have the `op` `maintenance`.
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
+pub mod action_traits;
 pub mod archive;
 mod bytes;
 mod clients;

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use checker::history::{HealthProbe, How, ObservationRecord, ProcessEventKind};
+use checker::history::{FaultAction, HealthProbe, How, ObservationRecord, ProcessEventKind};
 use checker::run::Run;
 
 use crate::readings::Readings;
@@ -17,35 +17,6 @@ pub const HEALTH_PATHS: [(&str, &str); 3] = [
     ("/health", "health_ok"),
     ("/readyz", "readyz_ok"),
     ("/livez", "livez_ok"),
-];
-
-/// The actions that leave a member in a new state. Probes count from the end of such a step. Other steps, such as
-/// `defragment`, have their effect while they run.
-const SWITCHES: [&str; 24] = [
-    "alarm_clear",
-    "alarm_raise",
-    "arm",
-    "clock",
-    "corrupt_value",
-    "cut",
-    "delay_threads",
-    "disarm",
-    "disk_fault",
-    "disk_heal",
-    "force_new_cluster",
-    "gofail",
-    "heal",
-    "heal_network",
-    "member_add",
-    "member_promote",
-    "member_remove",
-    "move_leader",
-    "pause",
-    "release",
-    "repair_value",
-    "restart",
-    "resume",
-    "slow_link",
 ];
 
 pub(crate) fn read(run: &Run<'_>, windows: &Windows<'_>, readings: &mut Readings) {
@@ -72,9 +43,10 @@ pub(crate) fn read(run: &Run<'_>, windows: &Windows<'_>, readings: &mut Readings
             !stops.iter().any(explains)
         });
         for window in windows.all() {
-            let is_switch = window
+            let action = window
                 .step
-                .is_some_and(|(_, action)| SWITCHES.contains(&action));
+                .and_then(|(_, name)| FaultAction::from_name(name));
+            let is_switch = action.is_some_and(|action| action.traits().switches_state());
             let from = window
                 .done
                 .filter(|_| is_switch)

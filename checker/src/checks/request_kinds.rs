@@ -190,12 +190,6 @@ fn is_rejection(run: &Run<'_>, op: &Op<'_>, outcome: &Outcome) -> bool {
     if !run.applies(OptionalRule::ConstantErrors) {
         return !matches!(code, code::DEADLINE_EXCEEDED | INTERNAL | code::UNAVAILABLE);
     }
-    // The Lock and Election services, and renewals, pass on errors without their codes.
-    let wrapped = [
-        "database space exceeded",
-        "corrupt cluster",
-        "lease not found",
-    ];
     op.class == Class::Refused
         || op.class == Class::Definite && op.lock_request().is_some()
         || is_last_word(op.request, outcome)
@@ -203,7 +197,7 @@ fn is_rejection(run: &Run<'_>, op: &Op<'_>, outcome: &Outcome) -> bool {
         || messages::is_stale_token(message)
         || messages::is_session_expired(message)
         || messages::is_compacted(message)
-        || wrapped.iter().any(|error| message.ends_with(error))
+        || messages::is_wrapped_rejection(message)
 }
 
 fn is_acquisition(op: &Op<'_>) -> bool {

@@ -4,12 +4,17 @@
 //! outvote a member to which nothing happened. Such a violation stands, but names no faulty member, as after a tie.
 
 use crate::history::ProcessEventKind;
+use crate::history::action_traits::Role;
 use crate::run::RecordedStep;
 use crate::run::{Names, Run};
 use crate::verdict::{CheckReport, Finding, FindingKind, Guarantee};
 
-/// Steps that only wait for their target, or send it client requests.
-const HARMLESS: [&str; 3] = ["wait_caught_up", "puts", "request"];
+/// Whether a step only waits for its target, reads from it, or sends it client requests.
+fn is_harmless(step: &RecordedStep<'_>) -> bool {
+    use Role::{Expectation, Load, Probe, Wait};
+    step.kind()
+        .is_some_and(|action| matches!(action.traits().role, Wait | Load | Probe | Expectation))
+}
 
 pub(super) fn withdraw_doubtful_blame(run: &Run<'_>, reports: &mut [CheckReport]) {
     use Guarantee::{Converges, Durable, Linearizable};
@@ -63,7 +68,7 @@ fn is_outvoted_by_restarted(run: &Run<'_>, finding: &Finding) -> bool {
     };
     let is_own_fault = |step: &RecordedStep<'_>| {
         step.first_at() < seen
-            && !HARMLESS.contains(&step.action)
+            && !is_harmless(step)
             && step.targets.len() < members.len()
             && step.targets.iter().any(|target| is_blamed(target))
     };

@@ -1,6 +1,7 @@
 //! Which members a finding suspects, and which members a cause affects.
 
-use super::preconditions::{AWAY, all_effects, steps};
+use super::preconditions::{all_effects, keeps_away, steps};
+use crate::history::FaultAction;
 use crate::history::{EffectKind, Request};
 use crate::run::RecordedStep;
 use crate::run::{Class, Damage, Op, Run, Write};
@@ -43,11 +44,21 @@ impl Members {
 pub(crate) fn with_copies(run: &Run<'_>, damage: &[Damage]) -> Vec<Damage> {
     let mut all = damage.to_vec();
     for source in damage {
-        let mut backups = steps(run, &["backup", "restore"], source.since);
+        let mut backups = steps(
+            run,
+            |action| matches!(action, FaultAction::Backup | FaultAction::Restore),
+            source.since,
+        );
         let backup =
             backups.find(|(_, of, at)| of.contains(&source.member) && source.lasts_at(*at));
-        let restore =
-            backup.and_then(|(.., at)| steps(run, &["restore", "restore_backup"], at).next());
+        let restore = backup.and_then(|(.., at)| {
+            steps(
+                run,
+                |action| matches!(action, FaultAction::Restore | FaultAction::RestoreBackup),
+                at,
+            )
+            .next()
+        });
         if let Some((.., at)) = restore {
             all.extend(
                 every_member(run)
@@ -62,8 +73,11 @@ pub(crate) fn with_copies(run: &Run<'_>, damage: &[Damage]) -> Vec<Damage> {
             .iter()
             .filter(|effect| effect.effect == EffectKind::ReceivedSnapshot)
             .map(|effect| (&effect.member, effect.at));
-        let behind =
-            steps(run, AWAY, source.since).chain(steps(run, &["member_add"], source.since));
+        let behind = steps(
+            run,
+            |action| keeps_away(action) || action == FaultAction::MemberAdd,
+            source.since,
+        );
         let may_have_received = behind
             .flat_map(|(_, targets, at)| targets.iter().map(move |member| (member, at)))
             .filter(|(member, _)| !logs_snapshots(run, member));
@@ -88,7 +102,7 @@ pub(super) fn logs_snapshots(run: &Run<'_>, member: &str) -> bool {
 
 /// A restore from a sound member replaces the state of all members.
 fn end_at_restores(run: &Run<'_>, all: &mut [Damage]) {
-    for (action, sources, begin) in steps(run, &["restore"], 0) {
+    for (action, sources, begin) in steps(run, |action| action == FaultAction::Restore, 0) {
         let is_copied =
             |damage: &Damage| sources.contains(&damage.member) && damage.lasts_at(begin);
         if all.iter().any(is_copied) {

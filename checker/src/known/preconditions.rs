@@ -22,14 +22,17 @@ mod responses;
 mod snapshots;
 mod stalls;
 mod stops;
+mod watches;
 
 use api::errors;
 
+use self::carry::Carried;
 pub(crate) use self::carry::select_preconditions;
 use self::compaction::{
     compacted_delete, compacted_past, compacted_rewrite, compaction_before, deletes,
     interrupted_compaction, killed_in_compaction, rewritten,
 };
+use self::crash_states::CrashRule;
 pub(crate) use self::crash_states::loses_power;
 use self::defragmentation::defragmented_behind;
 pub(super) use self::effects::all as all_effects;
@@ -39,10 +42,9 @@ pub use self::rejected_reads::writes_with_rejectable_read;
 use self::rejected_reads::{has_rejected_read, rejected_read_in_txn};
 use self::renewals::renewed_at_deadline;
 use super::members;
-use crate::checks::CarriedWatches;
 use crate::history::words::{and, moment};
-use crate::history::{EffectKind, Event, FaultAction, ProcessEvent, ProcessEventKind, Request};
-use crate::run::{Class, Damage, Op, OperationId, Run, Watch};
+use crate::history::{EffectKind, FaultAction, ProcessEvent, ProcessEventKind, Request};
+use crate::run::{Class, Damage, Op, OperationId, Run};
 use crate::verdict::{Finding, FindingKind};
 
 /// The event that satisfies a precondition.
@@ -54,15 +56,38 @@ pub(super) struct Trigger {
 
 const SECOND_NS: u64 = 1_000_000_000;
 
-/// Defines [`Precondition`]. A row is a variant, its name in files, its meaning, and the function that finds it.
+/// What a precondition says about a bug.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    /// An earlier event on a faulty member.
+    Event,
+    /// An earlier event that can affect a majority of the members. The one member that differs from the rest may then be the
+    /// correct one, and a member of a fixed release can receive the damage in a snapshot.
+    SharedEvent,
+    /// It confirms the cause of a kind of finding that describes the bug's whole effect. The signature then works like
+    /// one without preconditions.
+    Confirmation,
+    /// It says which response is wrong, such as "the first events of a watch". The bug leaves the stored data intact.
+    Response,
+    /// A property of the whole run.
+    Setting,
+}
+
+/// Defines [`Precondition`]. A row is a variant, its name in files, its meaning, the function that finds it, its [`Kind`],
+/// when a crash state meets it ([`CrashRule`]), and what a long run carries into later segments for it ([`Carried`]).
 macro_rules! preconditions {
-    ($($variant:ident $name:literal $meaning:literal = $find:path;)+) => {
+    ($(
+        $variant:ident $name:literal $meaning:literal = $find:path,
+        kind: $kind:ident, crash: $crash:ident, carries: $carries:ident;
+    )+) => {
         /// A condition that a signature's `after` can name, besides the actions of plans.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         #[non_exhaustive]
         pub enum Precondition { $(#[doc = $meaning] $variant,)+ }
 
         pub const PRECONDITIONS: &[(&str, &str)] = &[$(($name, $meaning)),+];
+
+        const CARRIED: &[Carried] = &[$(Carried::$carries),+];
 
         impl Precondition {
             pub fn from_name(name: &str) -> Option<Self> {
@@ -72,250 +97,238 @@ macro_rules! preconditions {
             fn find(self, run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
                 match self { $(Self::$variant => $find(run, finding, since)),+ }
             }
+
+            fn kind(self) -> Kind {
+                match self { $(Self::$variant => Kind::$kind),+ }
+            }
+
+            fn crash_rule(self) -> CrashRule {
+                match self { $(Self::$variant => CrashRule::$crash),+ }
+            }
         }
     };
 }
 
 preconditions! {
     CompactedRewrite "compacted-rewrite" "a compaction at the revision of a transaction that deleted a key and put it again"
-        = compacted_rewrite;
+        = compacted_rewrite, kind: Event, crash: Never, carries: CompactedRewrites;
     CompactedDelete "compacted-delete" "a compaction at the revision of a delete, which is one of the finding's revisions; for a skipped event, its own"
-        = compacted_delete;
+        = compacted_delete, kind: Event, crash: Never, carries: CompactedDeletes;
     RejectedReadInTxn "refused-read-in-txn" "a faulty member rejected a transaction with a write while applying it, and its read was forbidden or named a revision"
-        = rejected_read_in_txn;
+        = rejected_read_in_txn, kind: SharedEvent, crash: Never, carries: RejectedReads;
     NegativeLease "negative-lease" "a lease with a negative ID was granted"
-        = negative_lease;
+        = negative_lease, kind: Event, crash: Never, carries: NegativeGrants;
     NegativeWatch "negative-watch" "a watch from revision -1 was opened on a faulty member"
-        = negative_watch;
+        = negative_watch, kind: Event, crash: Never, carries: NegativeWatches;
     Killed "killed" "a faulty member exited without shutting down, for any reason"
-        = killed;
+        = killed, kind: Event, crash: Always, carries: Common;
     KilledInCompaction "killed-in-compaction" "a faulty member was killed within a second of a compaction request"
-        = killed_in_compaction;
+        = killed_in_compaction, kind: Event, crash: InCompaction, carries: InterruptedCompactions;
     InterruptedCompaction "interrupted-compaction" "any member was killed or stopped within ten seconds of a compaction request"
-        = interrupted_compaction;
+        = interrupted_compaction, kind: Event, crash: AfterCompaction, carries: InterruptedCompactions;
     KilledAlone "killed-alone" "the only voter was killed within a second of acknowledging the finding's writes"
-        = killed_alone;
+        = killed_alone, kind: Event, crash: OfOnlyVoter, carries: Common;
     ForcedAfterWrite "forced-after-write" "a start with --force-new-cluster directly after the finding's writes"
-        = forced_after_write;
+        = forced_after_write, kind: Event, crash: Never, carries: Common;
     Away "away" "a faulty member was partitioned, paused or down while the others continued"
-        = away;
+        = away, kind: Event, crash: Never, carries: Common;
     PromotedAndRemoved "promoted-and-removed" "a learner was promoted and then removed"
-        = membership::promoted_and_removed;
+        = membership::promoted_and_removed, kind: Event, crash: Never, carries: Common;
     CompactedPast "compacted-past" "a compaction beyond one of the finding's revisions"
-        = compacted_past;
+        = compacted_past, kind: Event, crash: Never, carries: Common;
     ReadTxnGivenUp "read-txn-given-up" "a read-only transaction got no response from a faulty member"
-        = read_txn_given_up;
+        = read_txn_given_up, kind: Event, crash: Never, carries: AbandonedReads;
     OutOfSpace "out-of-space" "a request was rejected because the store was out of space"
-        = out_of_space;
+        = out_of_space, kind: Event, crash: Never, carries: SpaceRejections;
     CorruptCluster "corrupt-cluster" "a request was rejected because of the CORRUPT alarm"
-        = corrupt_cluster;
+        = corrupt_cluster, kind: Event, crash: Never, carries: CorruptRejections;
     Emptied "emptied" "a delete or a revocation left no key, and none was put until a second before the finding"
-        = emptied;
+        = emptied, kind: Event, crash: Never, carries: Common;
     FirstEvents "first-events" "the finding is about a watch's first events, which have no previous values and were written before its creation was confirmed"
-        = first_events;
+        = watches::first_events, kind: Response, crash: Never, carries: Common;
     LastEvents "last-events" "the finding is about a canceled watch's last events, which have no previous values"
-        = last_events;
+        = watches::last_events, kind: Response, crash: Never, carries: Common;
     NegativeStream "negative-stream" "the finding is about a streamed range at a negative revision"
-        = negative_stream;
+        = negative_stream, kind: Response, crash: Never, carries: Common;
     Tls "tls" "members serve clients over TLS"
-        = tls;
+        = tls, kind: Setting, crash: Never, carries: Common;
     DamagedDatabase "damaged-database" "damage_files changed the content of a faulty member's bbolt file"
-        = damaged_database;
+        = damaged_database, kind: Event, crash: Never, carries: Common;
     PromotedInUpgrade "promoted-in-upgrade" "a promotion and a change of release, in either order"
-        = membership::promoted_in_upgrade;
+        = membership::promoted_in_upgrade, kind: SharedEvent, crash: Never, carries: Common;
     KilledBeforeCommit "killed-before-commit" "the same as killed; a crash state must precede the first commit after a defragmentation"
-        = killed;
+        = killed, kind: Event, crash: BeforeCommit, carries: Common;
     DefragmentedBehind "defragmented-behind" "a faulty member defragmented while it was behind the others, and stopped later"
-        = defragmented_behind;
+        = defragmented_behind, kind: Event, crash: Never, carries: Common;
     KilledCompactingDelete "killed-compacting-delete" "the same as killed-in-compaction"
-        = killed_in_compaction;
+        = killed_in_compaction, kind: Event, crash: InCompaction, carries: InterruptedCompactions;
     NewcomerLeadsWithAuth "newcomer-leads-with-auth" "auth was on, and the leader is a member that was added"
-        = membership::newcomer_leads_with_auth;
+        = membership::newcomer_leads_with_auth, kind: Event, crash: Never, carries: Common;
     LearnerWithAuth "learner-with-auth" "auth was on, and a faulty member was added and is a learner or was removed, so that it got no auth probes"
-        = membership::learner_with_auth;
+        = membership::learner_with_auth, kind: Event, crash: Never, carries: Common;
     DeniedOnStream "denied-on-stream" "a watch on the same stream was denied permission, by a response with the ID of the finding's watch"
-        = denied_on_stream;
+        = watches::denied_on_stream, kind: Event, crash: Never, carries: Common;
     RenewedAtDeadline "renewed-at-deadline" "the finding's successful renewal was sent before its lease's deadline, and returned after it"
-        = renewed_at_deadline;
+        = renewed_at_deadline, kind: Event, crash: Never, carries: Common;
     ReceivedSnapshot "received-snapshot" "a faulty member received a snapshot from its leader"
-        = snapshots::received_snapshot;
+        = snapshots::received_snapshot, kind: Event, crash: Never, carries: Common;
     ReceivedTwoSnapshots "received-two-snapshots" "a faulty member received two snapshots since its last start"
-        = snapshots::received_two_snapshots;
+        = snapshots::received_two_snapshots, kind: Event, crash: Never, carries: Common;
     LeaderReceivedSnapshot "leader-received-snapshot" "the member that leads now received a snapshot"
-        = snapshots::leader_received_snapshot;
+        = snapshots::leader_received_snapshot, kind: Event, crash: Never, carries: Common;
     ChangedAccounts "changed-accounts" "users or roles were changed while the faulty member was in the cluster"
-        = snapshots::changed_accounts;
+        = snapshots::changed_accounts, kind: Event, crash: Never, carries: Common;
     LostSnapshotName "lost-snapshot-name" "a power loss took the name of the file in which a faulty member received a snapshot"
-        = power_loss::lost_snapshot_name;
+        = power_loss::lost_snapshot_name, kind: Event, crash: Never, carries: Common;
     LostDatabaseName "lost-database-name" "a power loss took the rename of a faulty member's bbolt file"
-        = power_loss::lost_database_name;
+        = power_loss::lost_database_name, kind: Event, crash: Never, carries: Common;
     LostFirstWalName "lost-first-wal-name" "a power loss took the name of a faulty member's first WAL file"
-        = power_loss::lost_first_wal_name;
+        = power_loss::lost_first_wal_name, kind: Event, crash: Never, carries: Common;
     LostWalData "lost-wal-data" "a faulty member lost power while its WAL had unsynced data"
-        = power_loss::lost_wal_data;
+        = power_loss::lost_wal_data, kind: Event, crash: Never, carries: Common;
     KilledUnderLoad "killed-under-load" "the same as killed"
-        = killed;
+        = killed, kind: Event, crash: Always, carries: Common;
     StoppedAfterAccounts "stopped-after-accounts" "a faulty member stopped after a change of users or roles, before it had certainly committed a later write"
-        = stops::stopped_after_accounts;
+        = stops::stopped_after_accounts, kind: Event, crash: Never, carries: Common;
     StoppedAfterDenial "stopped-after-denial" "a faulty member stopped after a request was denied at apply, before it had certainly committed a later write"
-        = stops::stopped_after_denial;
+        = stops::stopped_after_denial, kind: Event, crash: Never, carries: Common;
     StoppedAfterAlarmList "stopped-after-alarm-list" "a faulty member stopped after the alarms were listed, before it had certainly committed a later write"
-        = stops::stopped_after_alarm_list;
+        = stops::stopped_after_alarm_list, kind: Event, crash: Never, carries: Common;
     StoppedAfterNoSpace "stopped-after-no-space" "a faulty member stopped after a rejection for lack of space, before it had certainly committed a later write"
-        = stops::stopped_after_no_space;
+        = stops::stopped_after_no_space, kind: Event, crash: Never, carries: Common;
     PurgedInShutdown "purged-in-shutdown" "a faulty member purged a WAL file while it shut down"
-        = stops::purged_in_shutdown;
+        = stops::purged_in_shutdown, kind: Event, crash: Never, carries: Common;
     FailedDefragmentation "failed-defragmentation" "a Defragment request to the faulty member's current process did not succeed"
-        = stops::failed_defragmentation;
+        = stops::failed_defragmentation, kind: Event, crash: Never, carries: Common;
     FailedHash "failed-hash" "a Hash request to the faulty member's current process did not succeed"
-        = stops::failed_hash;
+        = stops::failed_hash, kind: Event, crash: Never, carries: Common;
     Defragmented "defragmented" "a faulty member got a Defragment request"
-        = effects::defragmented;
+        = effects::defragmented, kind: Event, crash: Never, carries: Common;
     Compacted "compacted" "any member got a Compact request"
-        = effects::compacted;
+        = effects::compacted, kind: Event, crash: Never, carries: Common;
     OnceEmpty "once-empty" "a write left the store without keys, except those with leases"
-        = effects::once_empty;
+        = effects::once_empty, kind: Event, crash: Never, carries: Common;
     LargeWrite "large-write" "a write had values of about 10 MiB or more"
-        = effects::large_write;
+        = effects::large_write, kind: Event, crash: Never, carries: Common;
     FlippedBit "flipped-bit" "a faulty member started with a flipped bit in its WAL"
-        = effects::flipped_bit;
+        = effects::flipped_bit, kind: Event, crash: Never, carries: Common;
     CorruptedValue "corrupted-value" "a value was corrupted in any member's database"
-        = effects::corrupted_value;
+        = effects::corrupted_value, kind: Event, crash: Never, carries: Common;
     Partitioned "partitioned" "a faulty member was cut off from a peer"
-        = effects::partitioned;
+        = effects::partitioned, kind: Event, crash: Never, carries: Common;
     TriggeredFault "triggered-fault" "a faulty member triggered an armed fault"
-        = effects::triggered_fault;
+        = effects::triggered_fault, kind: Event, crash: Never, carries: Common;
     FaultyDisk "faulty-disk" "a fault was injected into a faulty member's disk"
-        = effects::faulty_disk;
+        = effects::faulty_disk, kind: Event, crash: Never, carries: Common;
     Restored "restored" "any member was restored from a backup"
-        = effects::restored;
+        = effects::restored, kind: Event, crash: Never, carries: Common;
     ForcedNewCluster "forced-new-cluster" "a faulty member started with --force-new-cluster"
-        = effects::forced_new_cluster;
+        = effects::forced_new_cluster, kind: Event, crash: Never, carries: Common;
     Joined "joined" "a faulty member joined the running cluster"
-        = membership::joined;
+        = membership::joined, kind: Event, crash: Never, carries: Common;
     AddedLearner "added-learner" "a learner was added"
-        = membership::added_learner;
+        = membership::added_learner, kind: Event, crash: Never, carries: Common;
     Removed "removed" "a request removed a faulty member"
-        = effects::removed;
+        = effects::removed, kind: Event, crash: Never, carries: Common;
     FailedForwardedPromotion "failed-forwarded-promotion" "a promotion through a faulty follower failed"
-        = membership::failed_forwarded_promotion;
+        = membership::failed_forwarded_promotion, kind: Event, crash: Never, carries: Common;
     LearnerLeft "learner-left" "a faulty learner logged its removal, which no request asked for"
-        = membership::learner_left;
+        = membership::learner_left, kind: Event, crash: Never, carries: Common;
     RejectedUpdate "rejected-update" "an update of a member's address failed"
-        = effects::rejected_update;
+        = effects::rejected_update, kind: Confirmation, crash: Never, carries: Common;
     ChangedRelease "changed-release" "a member started with a release that none had run before"
-        = membership::changed_release;
+        = membership::changed_release, kind: Event, crash: Never, carries: Common;
     LeaderChanged "leader-changed" "the leader changed since the previous precondition, or else within ten seconds before the finding"
-        = responses::leader_changed;
+        = responses::leader_changed, kind: Confirmation, crash: Never, carries: Common;
     LaggingLeader "lagging-leader" "the leader may not have applied the finding's first request when it got the last"
-        = responses::lagging_leader;
+        = responses::lagging_leader, kind: Confirmation, crash: Never, carries: Common;
     EndlessTtl "endless-ttl" "the finding is about a remaining TTL of 9223372036 seconds"
-        = responses::endless_ttl;
+        = responses::endless_ttl, kind: Confirmation, crash: Never, carries: Common;
     InTransaction "in-transaction" "the finding is about a transaction without a put"
-        = responses::in_transaction;
+        = responses::in_transaction, kind: Confirmation, crash: Never, carries: Common;
     RequestedProgress "requested-progress" "a progress notification was requested on the stream of the finding's watch"
-        = responses::requested_progress;
+        = responses::requested_progress, kind: Confirmation, crash: Never, carries: Common;
     ManyWatches "many-watches" "512 or more watches were open at once on a faulty member"
-        = responses::many_watches;
+        = responses::many_watches, kind: Confirmation, crash: Never, carries: Common;
     LargeResponses "large-responses" "a faulty member sent large responses to ranges within ten seconds before the finding"
-        = responses::large_responses;
+        = responses::large_responses, kind: Event, crash: Never, carries: Common;
     UnknownCause "unknown-cause" "never met: findings only resemble the bug"
-        = unknown_cause;
+        = unknown_cause, kind: Event, crash: Never, carries: Common;
     ShiftedLeaderClock "shifted-leader-clock" "the wall clock of a member that has led was shifted"
-        = responses::shifted_leader_clock;
+        = responses::shifted_leader_clock, kind: Confirmation, crash: Never, carries: Common;
     RepeatedReadIndex "repeated-read-index" "the finding's read was served in a term that had ended, within ten seconds after a ReadIndex request was retried"
-        = responses::repeated_read_index;
+        = responses::repeated_read_index, kind: Confirmation, crash: Never, carries: Common;
     ReusedAddress "reused-address" "a faulty member joined with the addresses of a removed member"
-        = membership::reused_address;
+        = membership::reused_address, kind: Event, crash: Never, carries: Common;
     UnnoticedReplacement "unnoticed-replacement" "the same as reused-address, while a deposed leader had not learned of the current term, and the member has not restarted since"
-        = membership::unnoticed_replacement;
+        = membership::unnoticed_replacement, kind: Event, crash: Never, carries: Common;
     InstallingSnapshot "installing-snapshot" "a faulty member had received a snapshot, and had not yet both applied it and closed its old database"
-        = snapshots::installing_snapshot;
+        = snapshots::installing_snapshot, kind: Event, crash: Never, carries: Common;
     DeletedSnapshot "deleted-snapshot" "a faulty member deleted the database of a snapshot that it had received"
-        = snapshots::deleted_snapshot;
+        = snapshots::deleted_snapshot, kind: Event, crash: Never, carries: Common;
     SavedOlderSnapshot "saved-older-snapshot" "in a faulty member's WAL, the snapshot that its crash message names follows a newer one"
-        = snapshots::saved_older_snapshot;
+        = snapshots::saved_older_snapshot, kind: Event, crash: Never, carries: Common;
     DeposedInStall "deposed-in-stall" "a faulty member was deposed while a pause, a hold or a disk fault stalled it, and knew its successor for at most two seconds"
-        = stalls::deposed_in_stall;
+        = stalls::deposed_in_stall, kind: Event, crash: Never, carries: Common;
     CanceledAsCompacted "canceled-as-compacted" "the finding is about the cancellation of a watch as compacted; later preconditions count from the watch's start"
-        = canceled_as_compacted;
+        = watches::canceled_as_compacted, kind: Event, crash: Never, carries: Common;
     OwnRequests "own-requests" "the run is a hunt, has clients other than gauntlet's traffic, or has a request step"
-        = own_requests;
+        = own_requests, kind: Confirmation, crash: Never, carries: Common;
 }
 
 impl Precondition {
-    /// Whether the precondition only says which response is wrong, such as "the first events of a watch", instead of
-    /// naming an earlier event. A bug with such a precondition leaves the stored data intact.
     pub(super) fn only_selects_response(self) -> bool {
-        matches!(
-            self,
-            Self::FirstEvents | Self::LastEvents | Self::NegativeStream
-        )
+        self.kind() == Kind::Response
     }
 
-    /// Whether the precondition only confirms the cause of a kind of finding that describes the bug's whole effect. The
-    /// signature then works like one without preconditions.
     pub(super) fn only_confirms(self) -> bool {
-        matches!(
-            self,
-            Self::LeaderChanged
-                | Self::LaggingLeader
-                | Self::EndlessTtl
-                | Self::InTransaction
-                | Self::RequestedProgress
-                | Self::ManyWatches
-                | Self::RejectedUpdate
-                | Self::ShiftedLeaderClock
-                | Self::RepeatedReadIndex
-                | Self::OwnRequests
-        )
+        self.kind() == Kind::Confirmation
     }
 
     /// Whether the precondition is a property of the run or the finding, rather than an earlier event.
     pub(super) fn is_timeless(self) -> bool {
-        self.only_selects_response() || self == Self::Tls
+        matches!(self.kind(), Kind::Response | Kind::Setting)
     }
 
-    /// Whether a bug with this precondition can affect a majority of the members. If so, the one member that differs
-    /// from the rest may be the correct one, and a member of a fixed release can receive the damage in a snapshot.
     pub(super) fn involves_all_members(self) -> bool {
-        matches!(self, Self::RejectedReadInTxn | Self::PromotedInUpgrade)
+        self.kind() == Kind::SharedEvent
     }
 }
 
 /// Finds the first event between `since` and the finding that matches `name`, which is a precondition or a plan action.
 /// If the finding names faulty members, an action must have targeted one of them.
 pub(super) fn find(name: &str, run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
-    let trigger = match Precondition::from_name(name) {
-        Some(precondition) => precondition.find(run, finding, since),
-        None => plan_action(name, run, finding, since),
+    let (trigger, crash_rule) = match Precondition::from_name(name) {
+        Some(precondition) => (
+            precondition.find(run, finding, since),
+            precondition.crash_rule(),
+        ),
+        None => (
+            plan_action(name, run, finding, since),
+            CrashRule::of_action(name),
+        ),
     };
     let trigger = trigger.filter(|trigger| trigger.at <= finding.at.unwrap_or(u64::MAX));
-    trigger.or_else(|| crash_states::find(name, run, finding))
+    trigger.or_else(|| crash_states::find(crash_rule, run, finding))
 }
 
 fn plan_action(name: &str, run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
-    let names = [name];
-    let mut steps = steps(run, &names, since);
+    let mut steps = steps(run, |action| action.name() == name, since);
     let (name, of, at) = steps.find(|(_, targets, _)| {
         finding.odd.is_empty() || finding.odd.iter().any(|odd| targets.contains(odd))
     })?;
     Some(step(name, of, at))
 }
 
-/// The action, targets and time of each step with one of these actions, from `since` on.
+/// The action, targets and time of each step whose action passes `test`, from `since` on.
 pub(super) fn steps<'r>(
     run: &'r Run<'r>,
-    names: &'r [&str],
+    test: impl Fn(FaultAction) -> bool,
     since: u64,
 ) -> impl Iterator<Item = (&'r str, &'r [String], u64)> {
     run.all_steps().filter_map(move |step| {
         let began = step.began?;
-        (began >= since && names.contains(&step.action)).then_some((
-            step.action,
-            step.targets,
-            began,
-        ))
+        (began >= since && test(step.kind()?)).then_some((step.action, step.targets, began))
     })
 }
 
@@ -390,18 +403,12 @@ fn is_written_after(run: &Run<'_>, revision: i64, at: u64) -> bool {
     })
 }
 
-/// The actions after which a member can be behind the others.
-pub(super) const AWAY: &[&str] = &[
-    "cut",
-    "slow_link",
-    "pause",
-    "kill",
-    "terminate",
-    "power_loss",
-];
+pub(super) fn keeps_away(action: FaultAction) -> bool {
+    action.traits().keeps_target_away()
+}
 
 fn away(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
-    let mut steps = steps(run, AWAY, since);
+    let mut steps = steps(run, keeps_away, since);
     let (name, of, at) =
         steps.find(|(_, targets, _)| targets.iter().any(|member| is_named(finding, member)))?;
     Some(step(name, of, at))
@@ -444,102 +451,6 @@ fn out_of_space(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trigger> {
     )
 }
 
-fn first_events(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
-    let watch =
-        cited_watch(run, finding).filter(|watch| !CarriedWatches::had_previous(run, watch))?;
-    // The server knows the watch's options before it confirms the creation.
-    let confirmed_at = watch.messages.first()?.at;
-    let bare = events(watch).take_while(|(_, event)| event.prev_kv.is_none());
-    let (_, last) = bare.filter(|(_, event)| has_previous(event)).last()?;
-    if is_written_after(run, last.kv.mod_revision, confirmed_at) {
-        return None;
-    }
-    covers_only_leading_events(finding, events(watch)).then(|| Trigger {
-        at: since,
-        text: "the start of the watch, of which these are the first events".into(),
-    })
-}
-
-fn last_events(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
-    let watch = cited_watch(run, finding)?;
-    let responses = || watch.messages.iter().map(|message| &message.response);
-    let is_canceled =
-        responses().any(|response| response.canceled && response.compact_revision == 0);
-    // The server keeps the watch's options until it gets the cancel request.
-    let requested_at = responses()
-        .map(|response| response.meanwhile.taken_back)
-        .max();
-    if finding.at < requested_at {
-        return None;
-    }
-    (is_canceled && covers_only_leading_events(finding, events(watch).rev())).then(|| Trigger {
-        at: since,
-        text: "the cancellation of the watch, of which these are the last events".into(),
-    })
-}
-
-fn canceled_as_compacted(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
-    let watch = cited_watch(run, finding).filter(|_| finding.facts.missing.is_none())?;
-    let mut messages = watch.messages.iter();
-    messages
-        .find(|message| message.response.compact_revision > 0 && Some(message.at) == finding.at)?;
-    Some(Trigger {
-        at: watch.op.call.max(since),
-        text: format!("the start of the watch ({})", watch.op.id),
-    })
-}
-
-fn denied_on_stream(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
-    let stream_of = |watch: &Watch<'_>| watch.request.stream.unwrap_or(watch.op.id.number());
-    let watch = cited_watch(run, finding)?;
-    let created = watch.messages.first()?;
-    let mut neighbours = run
-        .watches
-        .iter()
-        .filter(|other| other.op.id != watch.op.id && stream_of(other) == stream_of(watch));
-    neighbours.find_map(|other| {
-        let denial = other.messages.first()?;
-        let is_trigger = denial.at >= since.max(created.at)
-            && denial.response.watch_id == created.response.watch_id
-            && errors::messages::is_permission_denied(&denial.response.cancel_reason);
-        is_trigger.then(|| Trigger {
-            at: denial.at,
-            text: format!("a watch on the same stream was denied ({})", other.op.id),
-        })
-    })
-}
-
-fn cited_watch<'r, 'a>(run: &'r Run<'a>, finding: &Finding) -> Option<&'r Watch<'a>> {
-    run.watches.iter().find(|watch| {
-        let mut cited = finding.operations.iter();
-        cited.any(|id| watch.op.id == OperationId::History(*id))
-    })
-}
-
-/// A watch's events with their arrival times.
-fn events<'w>(watch: &'w Watch<'_>) -> impl DoubleEndedIterator<Item = (u64, &'w Event)> {
-    watch.messages.iter().flat_map(|message| {
-        let events = message.response.events.iter();
-        events.map(|event| (message.at, event))
-    })
-}
-
-/// A put that creates its key has no previous value.
-fn has_previous(event: &Event) -> bool {
-    event.kv.version != 1
-}
-
-/// Whether all events that the finding reports are in the initial run of `events` that lack `prev_kv`.
-fn covers_only_leading_events<'e>(
-    finding: &Finding,
-    events: impl Iterator<Item = (u64, &'e Event)>,
-) -> bool {
-    let bare = events.take_while(|(_, event)| event.prev_kv.is_none());
-    let lacking = bare.filter(|(_, event)| has_previous(event));
-    let times = Vec::from_iter(lacking.map(|(at, _)| at));
-    finding.more < times.len() as u64 && times.into_iter().min() == finding.at
-}
-
 fn negative_stream(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
     let is_it = |op: &&Op<'_>| {
         matches!(op.request, Request::Range(range) if range.stream && range.revision < 0)
@@ -562,7 +473,9 @@ fn tls(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trigger> {
 }
 
 fn own_requests(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trigger> {
-    let has_step = steps(run, &["request"], 0).next().is_some();
+    let has_step = steps(run, |action| action == FaultAction::Request, 0)
+        .next()
+        .is_some();
     (has_step || !run.has_planned_traffic()).then(|| Trigger {
         at: since,
         text: "requests other than gauntlet's traffic".into(),

@@ -2,60 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use checker::history::action_traits::{Control, RemoteCommand};
 use scenarios::plan::{Action, Clients, Condition, Event, Network, Plan};
 
 use crate::deployment::Remote;
 use crate::running::RunningCluster;
-
-/// A way to control a member that is not a local process.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Control {
-    Kill,
-    Stop,
-    Pause,
-    Partition,
-    Slow,
-    Reset,
-    Clock,
-    /// Anything that only a local process offers, such as its disk, its memory or its binary.
-    LocalProcess,
-}
-
-fn control_for(action: &Action) -> Option<Control> {
-    Some(match action {
-        Action::Kill { .. } | Action::PowerCycle { .. } => Control::Kill,
-        Action::Arm(arm) if arm.kill_stage().is_some() => Control::Kill,
-        Action::Terminate { .. } | Action::RollingRestart { .. } => Control::Stop,
-        Action::Pause { .. } => Control::Pause,
-        Action::Clock(_) => Control::Clock,
-        Action::BlackholeMember { .. } => Control::Partition,
-        Action::Cut(cut) if cut.clients != Clients::Only => Control::Partition,
-        Action::SlowLink(slow) if slow.clients != Clients::Only => Control::Slow,
-        Action::DropConnections(drop) if drop.clients != Clients::Only => Control::Reset,
-        Action::Arm(_)
-        | Action::DelayThreads(_)
-        | Action::Gofail { .. }
-        | Action::PowerLoss(_)
-        | Action::DiskFault(_)
-        | Action::UnhelpfulClients(_)
-        | Action::FlipBit { .. }
-        | Action::CorruptValue { .. }
-        | Action::Restore { .. }
-        | Action::DamageFiles(_)
-        | Action::CopyFiles { .. }
-        | Action::RollBack { .. }
-        | Action::Backup { .. }
-        | Action::RestoreBackup { .. }
-        | Action::RestoreOptions { .. }
-        | Action::Swap { .. }
-        | Action::MemberAdd { .. }
-        | Action::ReuseAddress { .. }
-        | Action::MemberRemove { .. }
-        | Action::MemberUpdate { .. }
-        | Action::ForceNewCluster { .. } => Control::LocalProcess,
-        _ => return None,
-    })
-}
 
 /// The parts of a plan, other than actions, that need local members.
 fn local_parts(plan: &Plan) -> impl Iterator<Item = &'static str> {
@@ -98,21 +49,15 @@ impl Remote {
         }
         for step in &plan.steps {
             let name = step.action.name();
-            let (key, command) = match control_for(&step.action) {
-                None => continue,
-                Some(Control::Kill) => ("kill", &self.kill),
-                Some(Control::Stop) => ("stop", &self.stop),
-                Some(Control::Pause) => ("pause", &self.pause),
-                Some(Control::Partition) => ("partition", &self.partition),
-                Some(Control::Slow) => ("slow", &self.slow),
-                Some(Control::Reset) => ("reset", &self.reset),
-                Some(Control::Clock) => ("clock", &self.clock),
-                Some(Control::LocalProcess) => {
+            let (key, is_given) = match step.action.traits().control {
+                Control::Nothing | Control::Started => continue,
+                Control::Command(command) => self.find_command(command),
+                Control::Local | Control::SimulatedDisk | Control::PlainFiles => {
                     reasons.insert(format!("the step {name} {local}"));
                     continue;
                 }
             };
-            if command.is_none() {
+            if !is_given {
                 reasons.insert(format!(
                     "the step {name} needs a `{key}` command, which the store file lacks"
                 ));
@@ -120,6 +65,19 @@ impl Remote {
         }
         reasons.extend(self.fit_slow_links(plan));
         reasons.into_iter().collect()
+    }
+
+    /// A command's key in the store file, and whether the file has it.
+    fn find_command(&self, command: RemoteCommand) -> (&'static str, bool) {
+        match command {
+            RemoteCommand::Kill => ("kill", self.kill.is_some()),
+            RemoteCommand::Stop => ("stop", self.stop.is_some()),
+            RemoteCommand::Pause => ("pause", self.pause.is_some()),
+            RemoteCommand::Partition => ("partition", self.partition.is_some()),
+            RemoteCommand::Slow => ("slow", self.slow.is_some()),
+            RemoteCommand::Reset => ("reset", self.reset.is_some()),
+            RemoteCommand::Clock => ("clock", self.clock.is_some()),
+        }
     }
 
     fn fit_slow_links(&self, plan: &mut Plan) -> Option<String> {
@@ -186,12 +144,7 @@ impl RunningCluster {
                 .map(|flag| format!("the flag {flag}")),
         );
         for action in plan.steps.iter().map(|step| &step.action) {
-            if control_for(action).is_some()
-                || matches!(
-                    action,
-                    Action::Inspect { .. } | Action::Survey { .. } | Action::Request(_)
-                )
-            {
+            if action.traits().control != Control::Nothing {
                 parts.insert(format!("the step {}", action.name()));
             }
         }

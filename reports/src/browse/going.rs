@@ -159,7 +159,7 @@ fn log(run: &Entry, member: &str) -> String {
 }
 
 fn done(going: &Going<'_>) -> Markup {
-    let spans = faults::spans(&pair_steps(going.faults, &[]), u64::MAX);
+    let spans = faults::spans(None, &pair_steps(going.faults, &[]), u64::MAX);
     let steps: Vec<_> = spans.iter().filter(|step| step.was_done()).collect();
     html! {
         @if !steps.is_empty() {

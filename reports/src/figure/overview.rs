@@ -9,7 +9,7 @@ use checker::history::{FaultAction, ProcessEventKind};
 use serde::Serialize;
 
 use super::us;
-use crate::faults::FaultSpan;
+use crate::faults::{LandedFault, landed};
 use crate::recorded::Recorded;
 use crate::story::{CRASH_SENTENCES_MAX, Locator, faulty};
 use crate::{Landing, Proof, Story, clock};
@@ -91,13 +91,14 @@ impl<'a> Overview<'a> {
 
 fn steps<'a>(recorded: &Recorded<'a>, story: &Story) -> Vec<Step<'a>> {
     let locator = Locator::new(recorded);
-    let to_step = |span: &FaultSpan<'a>| {
+    let to_step = |fault: &LandedFault<'_, 'a>| {
+        let span = fault.step;
         // An addition can outlast its step.
         let (from, until) = if span.kind() == Some(FaultAction::MemberAdd) {
             let addition = locator.addition(span)?;
             (addition.from, addition.until)
         } else {
-            (span.from, span.until)
+            (fault.from, fault.until)
         };
         let period = from..=span.ended.unwrap_or(until);
         let is_inside = |landing: &Landing| {
@@ -111,30 +112,20 @@ fn steps<'a>(recorded: &Recorded<'a>, story: &Story) -> Vec<Step<'a>> {
             .iter()
             .rfind(|crash| crash.landing.as_ref().is_some_and(is_inside));
         Some(Step {
-            members: span.targets,
+            members: fault.members(),
             from: us(from),
             until: us(until),
-            label: span.action.replace('_', " "),
+            label: fault.label(),
             crash: crash.map(|crash| us(crash.at)),
         })
     };
-    recorded
-        .faults
+    // Crashes have marks of their own.
+    landed(&recorded.faults)
         .iter()
-        .filter(|span| span.until >= recorded.start && is_drawn_as_step(span))
+        .filter(|fault| fault.until >= recorded.start && !fault.is_crash())
         .filter_map(to_step)
         .take(MARKS_MAX)
         .collect()
-}
-
-/// Crashes and restarts have marks of their own, and arming a fault does nothing yet.
-fn is_drawn_as_step(span: &FaultSpan<'_>) -> bool {
-    span.was_done()
-        && span.is_fault()
-        && !matches!(
-            span.action,
-            "kill" | "power_loss" | "arm" | "disarm" | "release" | "gofail"
-        )
 }
 
 fn exits<'a>(recorded: &Recorded<'a>, story: &'a Story) -> Vec<Event<'a>> {

@@ -253,7 +253,7 @@ impl<'r, 'a> Locator<'r, 'a> {
             spans.filter(|span| span.targets.contains(member) && life.contains(&span.from))
         };
         own().rev().find_map(|span| {
-            let (arm, longest) = span.hold(self.recorded.report.plan)?;
+            let (arm, longest) = span.hold()?;
             let is_released = own().any(|later| {
                 later.step == span.step
                     && later.from > span.from
@@ -343,8 +343,10 @@ impl<'r, 'a> Locator<'r, 'a> {
         let is_own = |span: &&FaultSpan<'_>| span.targets.contains(member);
         let mut own = self.recorded.faults.iter().filter(is_own);
         // A new process is not paused.
-        let latest =
-            own.rfind(|span| span.from <= from && matches!(span.action, "pause" | "restart"));
+        let latest = own.rfind(|span| {
+            span.from <= from
+                && matches!(span.kind(), Some(FaultAction::Pause | FaultAction::Restart))
+        });
         latest.is_some_and(|span| span.kind() == Some(FaultAction::Pause) && span.until >= until)
     }
 

@@ -7,17 +7,17 @@
 
 use checker::history::DefectSymptom;
 use checker::history::StepOutcome;
+use checker::history::action_traits::{ProcessChange, Touches};
 use checker::history::words::printable;
 use checker::history::{FaultAction, How, ProcessEvent, ProcessEventKind};
 use checker::verdict::{FindingKind, Guarantee};
-use scenarios::plan::about;
 
 use super::crashes::{JUST_AFTER_NS, Locator};
 use super::violation::{Violation, defect_of};
 use super::{Proof, Trigger};
 use crate::clock::moment;
 use crate::faults::FaultSpan;
-use crate::faults::describe_place;
+use crate::faults::HitEffect;
 use crate::recorded::Recorded;
 use crate::{LogEntry, LogEvent};
 
@@ -126,7 +126,7 @@ fn last_event(
                 *span,
                 effect(span)
                     .map(str::to_owned)
-                    .or_else(|| describe_hold(recorded, span))?,
+                    .or_else(|| describe_hold(span))?,
             ))
         });
     let (from, until, text) = match (exit, step) {
@@ -158,7 +158,7 @@ fn last_event(
             let text = format!(
                 "hit an injected fault at {} ({})",
                 moment(span.from),
-                printable(trigger)
+                printable(&trigger.to_string())
             );
             (span.from, span.until, text)
         }
@@ -204,20 +204,23 @@ fn last_cut_link(recorded: &Recorded<'_>, member: &str, since: u64) -> Option<Ev
     })
 }
 
-/// What a step does to its target, such as "was paused". `None` if it is not a fault.
-pub(super) fn effect(span: &FaultSpan<'_>) -> Option<&'static str> {
-    about(span.action)
-        .map(|row| row.effect)
-        .filter(|effect| !effect.is_empty())
+/// What a fault did to the member itself, such as "was paused". `None` for a request that changed only the cluster's state.
+fn effect(span: &FaultSpan<'_>) -> Option<&'static str> {
+    let traits = span.traits?;
+    let affects_member = !traits.is_request()
+        || traits.process == ProcessChange::Starts
+        || traits.touches(Touches::Database);
+    if affects_member {
+        traits.phrase()
+    } else {
+        None
+    }
 }
 
 /// Describes the start of a hold, such as "was held in wal.(*WAL).Save". `None` for any other step or hit.
-fn describe_hold(recorded: &Recorded<'_>, span: &FaultSpan<'_>) -> Option<String> {
-    let (arm, _) = span.hold(recorded.report.plan)?;
-    Some(format!(
-        "was held {}",
-        printable(&describe_place(span, arm))
-    ))
+fn describe_hold(span: &FaultSpan<'_>) -> Option<String> {
+    span.hold()?;
+    Some(printable(&span.trigger.as_ref()?.phrase()))
 }
 
 /// Describes a step, with the partition that it fell into and the end of a pause.
@@ -259,7 +262,7 @@ fn describe_exit(
     restart: Option<u64>,
 ) -> String {
     // An armed fault kills without a step of its own.
-    let how = spans
+    let cause = spans
         .iter()
         .rfind(|span| effect(span).is_some())
         .filter(|span| span.until >= exit.at)
@@ -272,10 +275,17 @@ fn describe_exit(
         // A lasting fault, such as a slow link, does not stop the member.
         .filter(|span| {
             span.ended.is_none_or(|ended| ended >= exit.at)
-                || about(span.action).is_some_and(|row| row.until == Some("restart"))
-        })
+                || span.traits.is_some_and(|traits| traits.stops_target())
+        });
+    let how = cause
         .and_then(|span| effect(span))
         .unwrap_or_else(|| ended(exit));
+    let says_restarted = cause.is_some_and(|span| {
+        matches!(
+            span.kind(),
+            Some(FaultAction::RollingRestart | FaultAction::ForceNewCluster)
+        )
+    });
     let mut text = format!("{how} at {}", moment(exit.at));
     let crash = Locator::new(recorded).locate(exit);
     let landing = crash
@@ -285,7 +295,7 @@ fn describe_exit(
         text += &format!(", {circumstance}");
     }
     if let Some(at) = restart
-        && !how.starts_with("was restarted")
+        && !says_restarted
     {
         text += &format!(", and restarted at {}", moment(at));
     }
@@ -313,11 +323,11 @@ fn circumstance(spans: &[&FaultSpan<'_>], at: u64) -> Option<String> {
     }
     let trigger = recent()
         .filter(|span| span.from.saturating_sub(at) <= JUST_AFTER_NS)
-        .find_map(|span| span.trigger.as_deref())?;
-    match trigger.split_once(' ')? {
-        ("killed", place) => Some(printable(place)),
-        ("held", place) => Some(format!("just after it was held {}", printable(place))),
-        _ => None,
+        .find_map(|span| span.trigger.as_ref())?;
+    match trigger {
+        HitEffect::Killed { place } => Some(printable(place)),
+        HitEffect::Held { place } => Some(format!("just after it was held {}", printable(place))),
+        HitEffect::Other(_) => None,
     }
 }
 

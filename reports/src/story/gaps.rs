@@ -48,7 +48,7 @@ pub(super) fn of_records(report: &Report<'_>) -> Vec<String> {
             gaps.push(format!("{kind} (never succeeded)"));
         }
     }
-    for why in checker::checks::why_removed_members_are_uncompared(run) {
+    for why in checker::checks::why_removed_members_are_uncompared(report.judgement) {
         gaps.push(format!("the data of removed members ({why})"));
     }
     for record in &run.recorded.observations.list {

@@ -34,6 +34,9 @@ pub struct Guarantees {
     /// Whether the counterexample follows [`Story::proof`], since it is not the clearest proof of the headline.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_counterexample_second: bool,
+    /// The number of members with which the cluster started. Only the terminal shows it.
+    #[serde(skip)]
+    pub(crate) members: Option<u32>,
     /// For a pass, a phrase for each fault that landed, other than crashes. Only the terminal shows them.
     #[serde(skip)]
     pub(crate) landed: Vec<String>,
@@ -106,6 +109,7 @@ impl Guarantees {
         let mut guarantees = Self::of(judgement);
         guarantees.crashes = crashes::Locator::new(recorded).crashes();
         let plan = recorded.report.plan;
+        guarantees.members = Some(plan.cluster.members);
         let mut reached = locations(plan, &recorded.faults, FaultAction::Hit.name());
         if recorded.segment.is_some()
             && [Exit::Holds, Exit::Known].contains(&Exit::of(judgement.exit))

@@ -173,11 +173,7 @@ impl Story {
             bugs,
             command: commands::run_again(report),
             requests: report.run.traffic().len() as u64,
-            faults: crate::faults::count_effective_since(
-                report.plan,
-                &recorded.faults,
-                recorded.start,
-            ),
+            faults: crate::faults::count_landed_since(&recorded.faults, recorded.start),
             took: recorded.end,
             ..Self::by_verdict(&effective_plan(report), judgement)
         };

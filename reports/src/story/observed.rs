@@ -5,16 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use checker::history::words::{and, count, printable, verb};
-use checker::history::{
-    EffectKind, FaultAction, Phase, ProcessEventKind, Request, Response, StepOutcome,
-};
+use checker::history::words::{and, count, verb};
+use checker::history::{EffectKind, Phase, ProcessEventKind, Request, Response};
 use checker::run::Op;
-use scenarios::plan::Action;
 
 use super::Story;
-use super::event::effect;
 use crate::clock::moment;
+use crate::faults::{LandedFault, landed};
 use crate::recorded::Recorded;
 
 const SECOND: u64 = 1_000_000_000;
@@ -28,45 +25,11 @@ pub(super) fn of(recorded: &Recorded<'_>) -> Vec<String> {
     sentences
 }
 
-/// A phrase for each step's fault, such as `m1 was cut off at 0.95 s`. An armed fault is named at its first hit.
+/// A phrase for each fault, such as `m1 was cut off at 0.95 s`. Crashes have their own lines.
 pub(super) fn landed_faults(recorded: &Recorded<'_>) -> Vec<String> {
-    let mut named_steps = BTreeSet::new();
-    let mut phrases = Vec::new();
-    for span in &recorded.faults {
-        let what = match &span.trigger {
-            // Crashes have their own lines.
-            Some(trigger) if trigger.starts_with("killed ") => continue,
-            Some(trigger) if trigger.starts_with("held ") => format!("was {trigger}"),
-            Some(trigger) => trigger.clone(),
-            None if !span.is_fault() || span.outcome != StepOutcome::Done => continue,
-            None => {
-                let step = recorded.report.plan.steps.get(span.step);
-                match (step.map(|step| &step.action), effect(span)) {
-                    (Some(Action::Kill { .. } | Action::PowerLoss { .. }), _) | (_, None) => {
-                        continue;
-                    }
-                    // Its hits are not recorded, and a pass does not depend on them.
-                    (Some(Action::DiskFault(fault)), _) if fault.optional => continue,
-                    (_, Some(effect)) => effect.to_owned(),
-                }
-            }
-        };
-        if span.targets.is_empty() || !named_steps.insert(span.step) {
-            continue;
-        }
-        let at = moment(span.from);
-        if span.kind() == Some(FaultAction::RollingRestart) && span.targets.len() > 1 {
-            let members = printable(&and(span.targets));
-            phrases.push(format!("{members} were restarted in turn from {at}"));
-        } else {
-            let each = span
-                .targets
-                .iter()
-                .map(|member| format!("{member} {what} at {at}"));
-            phrases.extend(each.map(|phrase| printable(&phrase)));
-        }
-    }
-    phrases
+    let faults = landed(&recorded.faults);
+    let others = faults.iter().filter(|fault| !fault.is_crash());
+    others.flat_map(LandedFault::phrases).collect()
 }
 
 /// Counts the terms in which Status showed a new leader. `None` for a store without terms, and for a single member.
@@ -80,10 +43,7 @@ fn elections(recorded: &Recorded<'_>) -> Option<String> {
             terms.insert(status.header.raft_term);
         }
     }
-    let has_faults = recorded
-        .faults
-        .iter()
-        .any(|span| span.was_done() && span.is_fault());
+    let has_faults = !landed(&recorded.faults).is_empty();
     match terms.len().checked_sub(1)? {
         _ if recorded.members.len() < 2 => None,
         0 if !has_faults => None,
@@ -205,7 +165,7 @@ fn has_expired_while_renewed(ops: &[&Op<'_>]) -> bool {
 impl Story {
     /// Names the first faults of a run that passed, other than crashes.
     pub(crate) fn faults_line(&self) -> Option<String> {
-        const NAMED_MAX: usize = 4;
+        const NAMED_MAX: usize = 6;
         let all = &self.guarantees.landed;
         let named = all[..all.len().min(NAMED_MAX)].join("; ");
         match all.len().saturating_sub(NAMED_MAX) {

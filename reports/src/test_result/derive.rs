@@ -93,7 +93,7 @@ impl TestResult {
 fn summarize_run(record: &TestRecord, report: &Report<'_>, clients: &harm::ClientCheck) -> TestRun {
     let run = report.run;
     let healed = run.phase_at(Phase::Heal).unwrap_or(u64::MAX);
-    let spans = faults::spans(run.steps(), healed);
+    let spans = faults::spans(Some(report.plan), run.steps(), healed);
     let mut exposure = faults::exposure(run, &spans);
     for (span, requests) in &mut exposure.faults {
         if *requests == 0 && span.from < record.ended_at && is_triggered_by_write(span, report) {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use failpoints::disk::Effect;
+use checker::history::action_traits::{ProcessChange, TargetState};
 use failpoints::trace::Act;
 
 use crate::error::At;
@@ -42,7 +42,9 @@ pub(crate) fn check(plan: &Plan, flaw: &mut impl FnMut(At, String)) {
         }
         if let Action::Swap { store, .. } = &step.action
             && simulation.all_running()
-            && !plan.steps[index + 1..].iter().any(may_start)
+            && !plan.steps[index + 1..]
+                .iter()
+                .any(|later| later.action.traits().may_start_process())
         {
             let why = format!("no member is started after this step, so none ever runs {store}");
             flaw(At::Step(index), format!("{why}; add a restart"));
@@ -59,34 +61,8 @@ fn learners_max(plan: &Plan) -> usize {
         .unwrap_or(1)
 }
 
-/// Whether this step may cause a member process to start. That includes steps that stop a member, because stopped
-/// members are restarted at the end of the run.
-fn may_start(step: &Step) -> bool {
-    let starts = matches!(
-        step.action,
-        Action::Restart { .. }
-            | Action::PowerCycle { .. }
-            | Action::RollingRestart { .. }
-            | Action::ForceNewCluster { .. }
-            | Action::Restore { .. }
-            | Action::MemberAdd { .. }
-            | Action::Kill { .. }
-            | Action::Terminate { .. }
-            | Action::PowerLoss(_)
-    );
-    starts || may_exit(&step.action)
-}
-
 fn may_exit(action: &Action) -> bool {
-    match action {
-        Action::Arm(arm) => !matches!(arm.act, Act::Report | Act::Hold { .. }),
-        Action::DiskFault(fault) => !matches!(fault.rule.kind, Effect::SlowFsync { .. }),
-        Action::FlipBit { .. }
-        | Action::CorruptValue { .. }
-        | Action::DamageFiles(_)
-        | Action::RollBack { .. } => true,
-        _ => false,
-    }
+    action.traits().process == ProcessChange::MayExit
 }
 
 /// A member identified by its name, or by the alias that an earlier step bound to a leader or follower.
@@ -147,25 +123,16 @@ impl<'p> Simulation<'p> {
         };
         let optional =
             matches!(action, Action::Arm(arm) if arm.optional || later.iter().any(restarts));
+        match action.traits().target {
+            TargetState::Stopped if !self.failing && is(|fact| fact.down.map(|down| !down)) => {
+                return reject("is running at this step; kill or terminate it first");
+            }
+            TargetState::Running | TargetState::Serving if down && !optional => {
+                return reject("is down at this step; restart it first");
+            }
+            _ => {}
+        }
         match action {
-            _ if action.alters_stopped_member()
-                && !self.failing
-                && is(|fact| fact.down.map(|down| !down)) =>
-            {
-                reject("is running at this step; kill or terminate it first")
-            }
-            Action::Kill { .. }
-            | Action::Terminate { .. }
-            | Action::Pause { .. }
-            | Action::Arm(_)
-            | Action::Gofail { .. }
-            | Action::MoveLeader { .. }
-            | Action::WaitCaughtUp { .. }
-            | Action::Backup { .. }
-                if down && !optional =>
-            {
-                reject("is down at this step")
-            }
             Action::Pause { .. } if is(|fact| fact.paused) => reject("is already paused"),
             Action::Resume { .. } if is(|fact| fact.paused.map(|paused| !paused)) => {
                 reject("is not paused at this step")
@@ -255,31 +222,17 @@ impl<'p> Simulation<'p> {
             self.acts.insert(&delays.fault, &Act::Report);
         }
         self.failing |= may_exit(action);
+        let start: Change = |fact| (fact.down, fact.paused) = (Some(false), Some(false));
         let (change, sure): (Change, bool) = match action {
-            Action::Kill { .. } | Action::Terminate { .. } | Action::PowerLoss(_) => (
-                |fact| (fact.down, fact.paused) = (Some(true), Some(false)),
-                true,
-            ),
-            Action::Restart { .. } | Action::RollingRestart { .. } => (
-                |fact| (fact.down, fact.paused) = (Some(false), Some(false)),
-                true,
-            ),
-            Action::Pause { .. } => (|fact| fact.paused = Some(true), true),
-            Action::Resume { .. } => (|fact| fact.paused = Some(false), true),
             Action::MemberPromote { .. } => (|fact| fact.learner = Some(false), true),
-            Action::MemberRemove { .. } => (|fact| fact.removed = Some(true), true),
-            _ if may_exit(action) => (|fact| fact.down = Some(true), false),
             Action::MemberAdd { name, learner } => {
                 let learner = Some(*learner).filter(|_| !background);
                 let fact = MemberState { learner, ..UP };
                 self.facts.insert(MemberRef::Member(name.clone()), fact);
                 return;
             }
-            Action::Heal | Action::PowerCycle { .. } | Action::Restore { .. } => {
-                let up: Change = |fact| (fact.down, fact.paused) = (Some(false), Some(false));
-                self.change(&Target::All, up, !background);
-                return;
-            }
+            // It replaces every member, and not only its target.
+            Action::Restore { .. } => return self.change(&Target::All, start, !background),
             Action::Request(request) if request.promotes() => {
                 // The request may name any learner.
                 self.change(&Target::All, |fact| fact.learner = Some(false), false);
@@ -292,11 +245,23 @@ impl<'p> Simulation<'p> {
                     .for_each(|fact| *fact = MemberState::default());
                 return;
             }
-            _ => (|_| {}, true),
+            _ => match action.traits().process {
+                ProcessChange::Unchanged => (|_| {}, true),
+                ProcessChange::Kills | ProcessChange::ShutsDown => (
+                    |fact| (fact.down, fact.paused) = (Some(true), Some(false)),
+                    true,
+                ),
+                ProcessChange::Starts | ProcessChange::Restarts | ProcessChange::Recovers => {
+                    (start, true)
+                }
+                ProcessChange::Pauses => (|fact| fact.paused = Some(true), true),
+                ProcessChange::Resumes => (|fact| fact.paused = Some(false), true),
+                ProcessChange::Leaves => (|fact| fact.removed = Some(true), true),
+                ProcessChange::MayExit => (|fact| fact.down = Some(true), false),
+            },
         };
-        if let Some(target) = action.target() {
-            self.change(target, change, sure && !background);
-        }
+        let target = action.target().unwrap_or(&Target::All);
+        self.change(target, change, sure && !background);
     }
 
     /// Applies a step's effect to the states of its target members. A member that may or may not be targeted keeps only
@@ -383,6 +348,10 @@ mod tests {
                 "terminate all; kill all but m1",
                 "all but m1 is down at this step",
             ),
+            ("kill m2; defragment m2", "m2 is down at this step"),
+            ("kill m2; snapshot m2", "m2 is down at this step"),
+            ("kill m2; inspect m2", "m2 is down at this step"),
+            ("flip_bit m2", "m2 is running at this step"),
             ("pause m1; pause m1", "m1 is already paused"),
             ("kill m3; pause m3; restart m3", "m3 is down at this step"),
             (
@@ -440,7 +409,10 @@ mod tests {
             "swap m1, store = \"etcd@3.7.4\"; member_add",
             "kill m1; swap m1, store = \"etcd@3.7.4\"",
             &format!("{kill}; kill m1"),
-            "kill m1; defragment m1",
+            "kill m1; defragment all",
+            "alarm_raise all; alarm_clear all",
+            "swap joining, store = \"etcd@3.7.4\"; member_add",
+            "member_remove m2, phase = \"setup\"; member_add, reuse = \"m2\", phase = \"setup\"",
             &format!("kill m1; {kill}, optional = true"),
         ] {
             if let Err(refused) = parse(steps) {

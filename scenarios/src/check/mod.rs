@@ -6,6 +6,8 @@ mod steps;
 
 use std::collections::BTreeSet;
 
+use checker::history::action_traits::TargetState;
+
 use crate::cluster::UserPlan;
 use crate::error::{At, Error, Flaw};
 use crate::expect;
@@ -139,12 +141,10 @@ fn target_warnings(plan: &Plan) -> Vec<Flaw> {
             .action
             .target()
             .filter(|target| matches!(target, Target::Leader(_) | Target::Follower(_)))?;
-        let follows_up = step.action.about().after.is_some()
-            || step.action.alters_stopped_member()
-            || matches!(
-                step.action,
-                Action::DiskHeal { .. } | Action::MemberPromote { .. }
-            );
+        let traits = step.action.traits();
+        let follows_up = traits.ends_fault()
+            || traits.target == TargetState::Stopped
+            || matches!(step.action, Action::MemberPromote { .. });
         follows_up.then(|| Flaw {
             at: At::Target(index),
             message: format!(

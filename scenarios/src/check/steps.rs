@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
+use checker::history::FaultAction;
+use checker::history::action_traits::{Control, Selects, Traits, Use};
 use failpoints::disk::Effect;
 use failpoints::network::How;
 
@@ -134,28 +136,32 @@ fn check_restore_options(plan: &Plan, keep_ids: bool) -> Result<(), String> {
 
 /// Checks that an action applies to a service, which has a process, links and a disk, but no etcd API.
 fn check_service_action(name: &str, action: &Action) -> Result<(), String> {
-    let applies = match action {
-        Action::Cut(cut) => {
-            cut.clients == Clients::Spared && matches!(cut.shape, Shape::Isolate | Shape::OneWay)
-        }
-        Action::SlowLink(slow) => slow.clients == Clients::Spared,
-        Action::DropConnections(drop) => drop.clients == Clients::Spared,
-        Action::Kill { .. }
-        | Action::Terminate { .. }
-        | Action::Restart { .. }
-        | Action::Pause { .. }
-        | Action::Resume { .. }
-        | Action::HealNetwork { .. }
-        | Action::PowerLoss(_) => true,
-        _ => false,
+    let has_service_shape = match action {
+        Action::Cut(cut) => matches!(cut.shape, Shape::Isolate | Shape::OneWay),
+        _ => true,
     };
+    let applies = action.traits().selects(Selects::Service)
+        && has_service_shape
+        && action
+            .link_clients()
+            .is_none_or(|clients| clients == Clients::Spared);
     if applies {
         return Ok(());
     }
     Err(format!(
-        "this does not apply to the service {name}; allowed: kill, terminate, restart, pause, resume, power_loss, \
-         heal_network, and cut (isolate or one_way), slow_link and drop_connections without clients"
+        "this does not apply to the service {name}; allowed: {}, without clients, and a cut only as isolate or one_way",
+        list_actions(|traits| traits.selects(Selects::Service))
     ))
+}
+
+/// The names of the actions with a property, for an error message.
+fn list_actions(has_property: fn(&Traits) -> bool) -> String {
+    let actions = FaultAction::ALL
+        .iter()
+        .filter(|action| has_property(&action.traits()));
+    let mut names: Vec<_> = actions.map(|action| action.name()).collect();
+    names.sort_unstable();
+    names.join(", ")
 }
 
 struct StepValidator<'p> {
@@ -209,7 +215,10 @@ impl<'p> StepValidator<'p> {
         if step.phase == StepPhase::Start
             && !(step.action.can_precede_start() && is_named && step.when.is_none())
         {
-            return Err("no member runs in the phase \"start\"; allowed: arm, disk_fault, clock, cut and slow_link, with a target such as \"m1\" and without when".into());
+            return Err(format!(
+                "no member runs in the phase \"start\"; allowed: {}, with a target such as \"m1\" and without when",
+                list_actions(|traits| traits.is_usable(Use::BeforeStart))
+            ));
         }
         if let Some(via) = &step.via {
             self.reach(via)?;
@@ -283,7 +292,7 @@ impl<'p> StepValidator<'p> {
         {
             let adds = |step: &Step| matches!(&step.action, Action::MemberAdd { name: added, .. } if added == name);
             if action.applies_to_removed() && self.removed.contains(name.as_str())
-                || action.can_precede_start() && later.iter().any(adds)
+                || action.traits().selects(Selects::Joining) && later.iter().any(adds)
             {
                 return Ok(TargetSet {
                     members: BTreeSet::from([name.as_str()]),
@@ -298,16 +307,10 @@ impl<'p> StepValidator<'p> {
 
     /// Checks that the cluster has what an action needs.
     fn requirements(&mut self, action: &'p Action, reach: &TargetSet<'p>) -> Result<(), String> {
-        let changes_files = action.alters_stopped_member()
-            || matches!(
-                action,
-                Action::CorruptValue { .. } | Action::Restore { .. } | Action::CopyFiles { .. }
-            );
+        let control = action.traits().control;
         match action {
-            Action::DiskFault(_) | Action::PowerLoss(_) | Action::DiskHeal { .. } => {
-                self.needs_disk()
-            }
-            _ if changes_files && self.plan.cluster.disk.is_some() => {
+            _ if control == Control::SimulatedDisk => self.needs_disk(),
+            _ if control == Control::PlainFiles && self.plan.cluster.disk.is_some() => {
                 Err("this does not work on simulated disks; remove disk".into())
             }
             Action::RestoreBackup { .. } if self.plan.traffic.time_ms > RESTORED_MS_MAX => {

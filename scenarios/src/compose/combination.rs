@@ -352,6 +352,10 @@ fn write_fields(text: &mut String, fields: &Table, groups: &[Vec<Table>]) {
 }
 
 fn step_line(step: &Table) -> String {
+    format!("  {{ {} }},\n", step_fields(step))
+}
+
+pub(super) fn step_fields(step: &Table) -> String {
     const FIRST: [&str; 5] = ["do", "when", "after", "target", "as"];
     let mut fields: Vec<(&String, &Value)> = step.iter().collect();
     fields.sort_by_key(|(name, _)| {
@@ -361,5 +365,5 @@ fn step_line(step: &Table) -> String {
     let fields = fields
         .iter()
         .map(|(name, value)| format!("{name} = {value}"));
-    format!("  {{ {} }},\n", fields.collect::<Vec<_>>().join(", "))
+    fields.collect::<Vec<_>>().join(", ")
 }

@@ -1,10 +1,13 @@
 //! The table of faults. Each row is an *episode*: a step, together with those that prepare and undo it.
 //!
-//! The rows are in `faults.toml`. An action needs none. By default it runs once, and is followed by the action that undoes it.
+//! The rows are in `faults.toml`. An action whose `uses` include `Generated` needs none. By default it runs once, and is
+//! followed by the action that undoes it.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use checker::history::FaultAction;
+use checker::history::action_traits::Use;
 use serde::Deserialize;
 use toml::{Table, Value, toml};
 
@@ -18,14 +21,6 @@ const BRIEF_DURATION: &str = "50..800 ms";
 /// The delay before a step that sets none.
 const STEP_DELAY: &str = "5..60 ms";
 
-/// Actions that get no episode of their own. They need a specific binary, breakpoint, file or expectation, test a user's
-/// clients, or are part of another episode.
-const LEFT_OUT: &str = "arm disarm release gofail delay_threads swap downgrade downgrade_cancel wait_cluster_version \
-    disk_fault disk_heal flip_bit unhelpful_clients corrupt_value restore damage_files copy_files restore_options backup \
-    request expect token_lifetime survey clients_pause clients_resume sleep heal wait_caught_up revoke_permission \
-    alarm_clear auth_enable reuse_address flap_connections lose_response compact_past_watches blackhole_member expire_leases \
-    expire_tokens";
-
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Episode {
@@ -33,6 +28,8 @@ pub(super) struct Episode {
     /// The nemesis to which it belongs, if any. The first row of a nemesis describes it in `about`.
     pub(super) nemesis: Option<String>,
     pub(super) about: String,
+    /// If set, only this generator of fixed scenarios uses the episode.
+    generator: Option<Generator>,
     /// A nemesis runs the episode briefly for each entry, which is a role or a list of roles to choose from.
     pub(super) brief: Vec<Value>,
     /// How often it does so, if more than once.
@@ -58,6 +55,28 @@ pub(super) struct Episode {
     open: Vec<Table>,
     /// If the cluster serves between `open` and these steps, other episodes may run there.
     close: Vec<Table>,
+}
+
+/// The part that an episode has in the scenarios of [`crate::workloads`] or [`crate::overlaps`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Generator {
+    Span,
+    /// The span of a cluster with one member.
+    LoneSpan,
+    Point,
+    Change,
+    AuthChange,
+}
+
+/// An episode whose steps are inline tables without their braces.
+pub(crate) struct InlineEpisode {
+    pub(crate) name: &'static str,
+    pub(crate) about: &'static str,
+    pub(crate) generator: Generator,
+    pub(crate) members: usize,
+    pub(crate) open: &'static [&'static str],
+    pub(crate) close: &'static [&'static str],
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -140,17 +159,51 @@ pub(super) fn listed() -> &'static [Episode] {
     &EPISODES
 }
 
-/// The listed episodes, followed by those of the other actions.
+/// The episodes of a generator, in order.
+pub(crate) fn inline_episodes(
+    generator: Generator,
+) -> impl DoubleEndedIterator<Item = &'static InlineEpisode> {
+    static EPISODES: LazyLock<Vec<InlineEpisode>> = LazyLock::new(|| {
+        let inline = |steps: &[Table]| {
+            let lines = steps
+                .iter()
+                .map(|step| &*super::combination::step_fields(step).leak());
+            &*lines.collect::<Vec<&str>>().leak()
+        };
+        let convert = |episode: &'static Episode| {
+            Some(InlineEpisode {
+                name: &episode.name,
+                about: &episode.about,
+                generator: episode.generator?,
+                members: episode.members,
+                open: inline(&episode.open),
+                close: inline(&episode.close),
+            })
+        };
+        listed().iter().filter_map(convert).collect()
+    });
+    EPISODES
+        .iter()
+        .filter(move |episode| episode.generator == generator)
+}
+
+/// The listed episodes that belong to no generator, followed by those of the other actions.
 pub(super) fn all() -> impl Iterator<Item = &'static Episode> + Clone {
     static OTHERS: LazyLock<Vec<Episode>> = LazyLock::new(|| {
         let others = ACTIONS.iter().filter(|action| {
-            action.after.is_none()
-                && LEFT_OUT.split_whitespace().all(|name| name != action.name)
-                && listed().iter().all(|episode| episode.name != action.name)
+            FaultAction::from_name(action.name)
+                .is_some_and(|kind| kind.traits().is_usable(Use::Generated))
+                && general().all(|episode| episode.name != action.name)
         });
         others.map(default_episode).collect()
     });
-    listed().iter().chain(OTHERS.iter())
+    general().chain(OTHERS.iter())
+}
+
+fn general() -> impl Iterator<Item = &'static Episode> + Clone {
+    listed()
+        .iter()
+        .filter(|episode| episode.generator.is_none())
 }
 
 fn default_episode(action: &'static About) -> Episode {

@@ -231,7 +231,7 @@ impl Prober {
         };
         let common = of(json!({"do": "sleep"}))["properties"].take();
         let (mut names, mut cases) = (Vec::new(), Vec::new());
-        for action in ACTIONS {
+        for action in ACTIONS.iter() {
             let is_own = |row: &&Row| {
                 row.heading.contains("[[step]]")
                     && row.cells.len() == 3

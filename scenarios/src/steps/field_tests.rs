@@ -206,7 +206,7 @@ damage_files how = 'zero': at files paths target
 
 fn every_field_changes_the_plan_or_is_reported(extent: Extent) {
     let mut table = String::new();
-    for action in extent.cases(ACTIONS, 8) {
+    for action in extent.cases(&ACTIONS[..], 8) {
         let bare = with(&StepText::new(), "do", &format!("'{}'", action.name));
         let fields = fields_of(&bare);
         let mut untested: BTreeSet<_> = fields.keys().collect();

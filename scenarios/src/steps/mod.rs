@@ -1,4 +1,4 @@
-//! The table of nemesis actions.
+//! The fields of each action, and the features of the store that it needs. Its row of [`FaultAction`] says what it is.
 
 mod armed;
 mod choose;
@@ -16,13 +16,15 @@ pub(crate) mod stages;
 mod step;
 mod table;
 mod target;
+mod traits;
 mod unhelpful;
 pub(crate) mod vocabulary;
 
 use std::any::Any;
+use std::sync::LazyLock;
 
+use checker::history::FaultAction;
 use failpoints::network::How;
-use failpoints::trace::Act;
 use serde::{Deserialize, Serialize};
 
 pub use armed::{Arm, Binding, Place};
@@ -49,55 +51,55 @@ use crate::survey::SurveyScope;
 
 actions! { f;
     /// Defragment the members' databases (Maintenance.Defragment).
-    Defragment "defragment" [needs = &[Feature::Defragment], effect = "was defragmented"] { target: Target = f.target() }
+    Defragment "defragment" [needs = &[Feature::Defragment]] { target: Target = f.target() }
     /// Kill the members with SIGKILL.
-    Kill "kill" [until = Some("restart"), effect = "was killed"] { target: Target = f.target() }
+    Kill "kill" { target: Target = f.target() }
     /// Shut the members down with SIGTERM, and wait for them to exit.
-    Terminate "terminate" [until = Some("restart"), effect = "was shut down"] { target: Target = f.target() }
+    Terminate "terminate" { target: Target = f.target() }
     /// Pause the members' processes with SIGSTOP.
-    Pause "pause" [until = Some("resume"), effect = "was paused"] { target: Target = f.target() }
+    Pause "pause" { target: Target = f.target() }
     /// Resume paused members with SIGCONT.
-    Resume "resume" [after = Some("pauses"), quiet = true] { target: Target = f.target() }
+    Resume "resume" { target: Target = f.target() }
     /// Restart a killed or terminated member on its data. With `wait_ready`, wait until it serves a linearizable read.
-    Restart "restart" [after = Some("kills or terminates")] {
+    Restart "restart" {
         target: Target = f.target(),
         wait_ready: bool = f.boolean("wait_ready", true)
     }
     /// Break links: by default every peer connection from and to the members.
-    Cut "cut" [until = Some("heal_network"), effect = "was cut off"] (Cut)
+    Cut "cut" (Cut)
     /// Make links slow: both ways between the members and all others, or one way to `to`.
-    SlowLink "slow_link" [until = Some("heal_network"), effect = "had slow links"] (SlowLink)
+    SlowLink "slow_link" (SlowLink)
     /// Reset the links' current connections, once.
-    DropConnections "drop_connections" [effect = "lost its connections"] (DropConnections)
+    DropConnections "drop_connections" (DropConnections)
     /// Undo every `cut` and `slow_link` on these targets.
-    HealNetwork "heal_network" [after = Some("cuts or slows"), quiet = true] {
+    HealNetwork "heal_network" {
         target: Target = f.target()
     }
     /// Break the connections of the member that clients use most, `count` times, each as soon as they have recovered.
-    FlapConnections "flap_connections" [effect = "lost its clients repeatedly"] {
+    FlapConnections "flap_connections" {
         count: u32 = f.count("count", 1..=1_000, 5) as u32
     }
     /// Discard the responses to the next applied writes, at most one for each kind of write, and reset the connections.
-    LoseResponse "lose_response" [effect = "lost the response to a write"] {
+    LoseResponse "lose_response" {
         count: u32 = f.count("count", 1..=3, 1) as u32,
         within_ms: u64 = f.millis("within", MS..=HOUR, 10 * SECOND)
     }
     /// Compact the revisions that open watches have not received, and then reset their connections.
-    CompactPastWatches "compact_past_watches" [needs = &[Feature::Compact], effect = "was compacted past its watches"]
+    CompactPastWatches "compact_past_watches" [needs = &[Feature::Compact]]
     /// Silently drop the peer traffic of the member that clients use most and, with `clients`, its client traffic too.
-    BlackholeMember "blackhole_member" [effect = "was black-holed"] {
+    BlackholeMember "blackhole_member" {
         for_ms: u64 = f.millis("for", MS..=HOUR, 6 * SECOND),
         clients: bool = f.boolean("clients", true)
     }
     /// Cut all clients off until their leases have expired. Leases with a TTL above `max_ttl` are not waited for.
-    ExpireLeases "expire_leases" [needs = &[Feature::Lease, Feature::LeaseList], effect = "was unreachable until leases expired"] {
+    ExpireLeases "expire_leases" [needs = &[Feature::Lease, Feature::LeaseList]] {
         how: How = f.pick("how", "way to cut", &[("blackhole", How::Blackhole), ("reset", How::Reset)]),
         max_ttl_ms: u64 = f.millis("max_ttl", SECOND..=HOUR, 60 * SECOND)
     }
     /// Invalidate every auth token.
-    ExpireTokens "expire_tokens" [effect = "invalidated its auth tokens"]
+    ExpireTokens "expire_tokens"
     /// Add a new member, start it, and start clients for it.
-    MemberAdd "member_add" [needs = &[Feature::Membership, Feature::Clusters], effect = "joined the cluster"] {
+    MemberAdd "member_add" [needs = &[Feature::Membership, Feature::Clusters]] {
         name: String = f.new_member(),
         learner: bool = f.boolean("learner", false)
     }
@@ -124,7 +126,7 @@ actions! { f;
         prefix: String = f.string("prefix")
     }
     /// Send puts from the harness to the available members, as root if auth is on.
-    Puts "puts" [quiet = true] {
+    Puts "puts" {
         count: u32 = f.count("count", 1..=1_000_000, "how many") as u32,
         prefix: String = f.string("prefix")
     }
@@ -136,7 +138,7 @@ actions! { f;
         physical: bool = f.boolean("physical", false)
     }
     /// Wait until the members' applied index reaches the leader's. On timeout the step fails, and the run continues.
-    WaitCaughtUp "wait_caught_up" [quiet = true] {
+    WaitCaughtUp "wait_caught_up" {
         target: Target = f.target(),
         timeout_ms: u64 = f.millis("timeout", MS..=HOUR, 10 * SECOND)
     }
@@ -149,17 +151,17 @@ actions! { f;
     /// Request a snapshot (Maintenance.Snapshot), and read it to its end.
     Snapshot "snapshot" [needs = &[Feature::Snapshot]] { target: Target = f.target() }
     /// Query a member as monitoring tools do: its hashes, and its metrics, health and version endpoints.
-    Inspect "inspect" [quiet = true] { target: Target = f.target() }
+    Inspect "inspect" { target: Target = f.target() }
     /// Maintenance.MoveLeader: the target becomes the leader.
-    MoveLeader "move_leader" [one = true, needs = &[Feature::MoveLeader, Feature::Clusters]] {
+    MoveLeader "move_leader" [needs = &[Feature::MoveLeader, Feature::Clusters]] {
         target: Target = f.target()
     }
     /// Maintenance.Alarm: raise NOSPACE for the member, so that the cluster rejects writes.
-    AlarmRaise "alarm_raise" [one = true, needs = &[Feature::Alarm]] { target: Target = f.target() }
+    AlarmRaise "alarm_raise" [needs = &[Feature::Alarm]] { target: Target = f.target() }
     /// Maintenance.Alarm: clear all of the member's alarms.
-    AlarmClear "alarm_clear" [one = true, needs = &[Feature::Alarm]] { target: Target = f.target() }
+    AlarmClear "alarm_clear" [needs = &[Feature::Alarm]] { target: Target = f.target() }
     /// Maintenance.Alarm: raise CORRUPT for the member, so that the cluster stops serving, and clear it after a delay.
-    CorruptAlarm "corrupt_alarm" [one = true, needs = &[Feature::Alarm]] {
+    CorruptAlarm "corrupt_alarm" [needs = &[Feature::Alarm]] {
         target: Target = f.target(),
         for_ms: u64 = f.millis("for", MS..=HOUR, 100 * MS)
     }
@@ -174,20 +176,20 @@ actions! { f;
     }
     /// Send sequential transactions of one put and a hundred sorted reads of all keys. They are slow only on the
     /// target, since etcd's other members skip the reads.
-    SortedReads "sorted_reads" [one = true, needs = &[Feature::Txn, Feature::AllKeys, Feature::RangeOptions]] {
+    SortedReads "sorted_reads" [needs = &[Feature::Txn, Feature::AllKeys, Feature::RangeOptions]] {
         target: Target = f.target(),
         count: u32 = f.count("count", 1..=10_000, 1) as u32
     }
     /// Stall connections to the members' client and peer ports, and cancel or abandon calls in bulk.
-    UnhelpfulClients "unhelpful_clients" [effect = "had unhelpful clients"] (UnhelpfulClients)
+    UnhelpfulClients "unhelpful_clients" (UnhelpfulClients)
     /// Kill every member with SIGKILL at the same time, then restart all of them with their existing data.
-    PowerCycle "power_cycle" [effect = "was killed with all others"] { down_ms: u64 = f.millis("down", 0..=HOUR, 100 * MS) }
+    PowerCycle "power_cycle" { down_ms: u64 = f.millis("down", 0..=HOUR, 100 * MS) }
     /// SIGKILL every member at once, and restart one with `--force-new-cluster`. The others stay down permanently.
-    ForceNewCluster "force_new_cluster" [one = true, needs = &[Feature::ForceNewCluster], effect = "was restarted with --force-new-cluster"] {
+    ForceNewCluster "force_new_cluster" [needs = &[Feature::ForceNewCluster]] {
         target: Target = f.target()
     }
     /// SIGTERM and restart the members one at a time, waiting until each serves again.
-    RollingRestart "rolling_restart" [effect = "was restarted"] { target: Target = f.target() }
+    RollingRestart "rolling_restart" { target: Target = f.target() }
     /// Make the members use the binary `store` from their next start on, for an upgrade or a downgrade. `store` has the
     /// syntax of `--store`, and is listed in the plan's `swaps`.
     Swap "swap" { target: Target = f.target(), store: String = f.store("store") }
@@ -197,7 +199,7 @@ actions! { f;
     /// Maintenance.Downgrade: enable a downgrade to the previous minor release, and cancel it before any member runs it.
     DowngradeCancel "downgrade_cancel" [needs = &[Feature::Downgrade]]
     /// Wait until every member reports the running release as the cluster version, with no downgrade in progress.
-    WaitClusterVersion "wait_cluster_version" [needs = &[Feature::Downgrade], quiet = true]
+    WaitClusterVersion "wait_cluster_version" [needs = &[Feature::Downgrade]]
     /// Set a failpoint in a gofail build. `terms` use gofail's syntax, such as `1*sleep(100)`; empty terms clear it.
     Gofail "gofail" {
         target: Target = f.target(),
@@ -206,202 +208,79 @@ actions! { f;
     }
     /// Simulate a power loss: kill the members at the same time, and discard the unsynced data on their disks. They
     /// stay down until a `restart`.
-    PowerLoss "power_loss" [until = Some("restart"), effect = "lost power"] (PowerLoss)
+    PowerLoss "power_loss" (PowerLoss)
     /// Flip one bit of a WAL record on a stopped member. Repeating the step flips it back, if the WAL is unchanged.
-    FlipBit "flip_bit" [one = true, needs = &[Feature::EtcdLog], effect = "had a bit of its WAL flipped"] {
+    FlipBit "flip_bit" [needs = &[Feature::EtcdLog]] {
         target: Target = f.target(),
         part: RecordPart = f.pick("part", "part of a record", &RecordPart::ALL)
     }
     /// Change a key's value in a member's database, without the member's knowledge.
-    CorruptValue "corrupt_value" [one = true, needs = &[Feature::EtcdLog], until = Some("repair_value"), effect = "had a value corrupted"] {
+    CorruptValue "corrupt_value" [needs = &[Feature::EtcdLog]] {
         target: Target = f.target(),
         key: String = f.string("key")
     }
     /// Undo `corrupt_value`, and clear all CORRUPT alarms.
-    RepairValue "repair_value" [one = true, after = Some("corrupts a value of"), quiet = true] {
+    RepairValue "repair_value" {
         target: Target = f.target(),
         key: String = f.string("key")
     }
     /// Take a snapshot of the target, and replace the cluster with a new one that starts from it.
-    Restore "restore" [one = true, needs = &[Feature::Snapshot, Feature::EtcdLog], effect = "was restored from its snapshot"] {
+    Restore "restore" [needs = &[Feature::Snapshot, Feature::EtcdLog]] {
         target: Target = f.target()
     }
     /// Send requests that must succeed, or must be rejected.
     Request "request" (RequestStep)
     /// Wait until a member's HTTP endpoint, metric or log meets a condition. It must do so within a time limit.
-    Expect "expect" [needs = &[Feature::Monitoring], quiet = true] (ExpectStep)
+    Expect "expect" [needs = &[Feature::Monitoring]] (ExpectStep)
     /// Verify that a simple token stays valid while it is in use, and expires when it is idle.
-    TokenLifetime "token_lifetime" [one = true, needs = &[Feature::Auth], quiet = true] { target: Target = f.target() }
+    TokenLifetime "token_lifetime" [needs = &[Feature::Auth]] { target: Target = f.target() }
     /// Make members' disks fail in some operations.
-    DiskFault "disk_fault" [effect = "had a disk fault"] (DiskFault)
+    DiskFault "disk_fault" (DiskFault)
     /// Remove every disk fault.
     DiskHeal "disk_heal" { target: Target = f.target() }
     /// Undo every fault, restart stopped members, resume clients, and wait until all members serve and have caught up.
-    Heal "heal" [quiet = true]
+    Heal "heal"
     /// Pause the clients, and wait for the responses to their in-flight requests.
-    ClientsPause "clients_pause" [quiet = true]
+    ClientsPause "clients_pause"
     /// Resume the clients.
-    ClientsResume "clients_resume" [quiet = true]
+    ClientsResume "clients_resume"
     /// Do nothing. The step only waits for its `after` delay.
-    Sleep "sleep" [quiet = true]
+    Sleep "sleep"
     /// Record a member's responses, metrics and files for comparison with another build. `state` labels the values.
-    Survey "survey" [one = true, needs = &[Feature::Monitoring], quiet = true] {
+    Survey "survey" [needs = &[Feature::Monitoring]] {
         target: Target = f.target(),
         state: String = f.string("state"),
         scope: SurveyScope = f.pick("scope", "scope", &SurveyScope::ALL)
     }
     /// Remove, truncate or damage the files of stopped members.
-    DamageFiles "damage_files" [effect = "had its files damaged"] (DamageFiles)
+    DamageFiles "damage_files" (DamageFiles)
     /// Copy members' data directories for a later `roll_back`. A running member is paused meanwhile.
-    CopyFiles "copy_files" [quiet = true] { target: Target = f.target() }
+    CopyFiles "copy_files" { target: Target = f.target() }
     /// Replace the data directories of stopped members with their latest copies.
-    RollBack "roll_back" [effect = "was rolled back to an earlier copy"] { target: Target = f.target() }
+    RollBack "roll_back" { target: Target = f.target() }
     /// Save the member's snapshot for a later `restore_backup`. Clients are paused meanwhile.
-    Backup "backup" [one = true, needs = &[Feature::Snapshot, Feature::EtcdLog], quiet = true] { target: Target = f.target() }
+    Backup "backup" [needs = &[Feature::Snapshot, Feature::EtcdLog]] { target: Target = f.target() }
     /// Replace the data of stopped members with the latest backup. All members restored from it form a new cluster.
-    RestoreBackup "restore_backup" [needs = &[Feature::Snapshot, Feature::EtcdLog], effect = "was restored from a backup"] {
+    RestoreBackup "restore_backup" [needs = &[Feature::Snapshot, Feature::EtcdLog]] {
         target: Target = f.target()
     }
     /// Hold threads briefly at the lines of some functions, until the fault is disarmed.
     DelayThreads "delay_threads" (DelayThreads)
     /// Set how later `restore` and `restore_backup` steps work: with the cluster's own token and IDs, or by your `etcdutl`.
-    RestoreOptions "restore_options" [needs = &[Feature::Snapshot, Feature::EtcdLog], quiet = true] {
+    RestoreOptions "restore_options" [needs = &[Feature::Snapshot, Feature::EtcdLog]] {
         keep_ids: bool = f.boolean("keep_ids", false),
         tool: Option<String> = f.optional("tool")
     }
     /// Shift the members' wall clocks until `heal`, or make them strobe.
-    Clock "clock" [effect = "had its clock shifted"] (Clock)
+    Clock "clock" (Clock)
     /// Give a removed member's name and addresses to the member that the next `member_add` adds.
-    ReuseAddress "reuse_address" [one = true, needs = &[Feature::Membership, Feature::Clusters], quiet = true] {
+    ReuseAddress "reuse_address" [needs = &[Feature::Membership, Feature::Clusters]] {
         target: Target = f.target(),
         by: String = f.next_member()
-    }
-}
-
-impl Action {
-    /// Whether this fault is meant to test clients. Such a fault picks its members by where clients send their
-    /// requests, and needs no later step to undo it.
-    pub fn is_client_fault(&self) -> bool {
-        matches!(
-            self,
-            Self::FlapConnections { .. }
-                | Self::LoseResponse { .. }
-                | Self::CompactPastWatches
-                | Self::BlackholeMember { .. }
-                | Self::ExpireLeases { .. }
-                | Self::ExpireTokens
-        )
-    }
-
-    /// Whether this fault can be set up for a member that has not started yet.
-    pub fn can_precede_start(&self) -> bool {
-        matches!(
-            self,
-            Self::Arm(_) | Self::DiskFault(_) | Self::Cut(_) | Self::SlowLink(_) | Self::Clock(_)
-        )
-    }
-
-    /// Whether the target may be a member that has been removed.
-    #[doc(hidden)]
-    pub fn applies_to_removed(&self) -> bool {
-        matches!(
-            self,
-            Self::Restart { .. } | Self::ForceNewCluster { .. } | Self::ReuseAddress { .. }
-        )
-    }
-
-    /// Whether this action replaces or damages the files of stopped members.
-    pub fn alters_stopped_member(&self) -> bool {
-        matches!(
-            self,
-            Self::DamageFiles(_) | Self::RollBack { .. } | Self::RestoreBackup { .. }
-        )
-    }
-
-    /// Whether any voter can receive this action's requests, so that a step's `via` can choose it.
-    #[doc(hidden)]
-    pub fn takes_via(&self) -> bool {
-        matches!(
-            self,
-            Self::MemberAdd { .. }
-                | Self::MemberPromote { .. }
-                | Self::MemberRemove { .. }
-                | Self::MemberUpdate { .. }
-                | Self::Accounts { .. }
-                | Self::GrantPermission { .. }
-                | Self::RevokePermission { .. }
-                | Self::Puts { .. }
-                | Self::FillLog { .. }
-                | Self::Compact { .. }
-                | Self::AlarmRaise { .. }
-                | Self::AlarmClear { .. }
-                | Self::CorruptAlarm { .. }
-                | Self::AuthDisable
-                | Self::AuthEnable
-                | Self::LeaseChurn { .. }
-        )
-    }
-
-    /// Whether members' files may afterwards hold something other than what the cluster's log and release produce.
-    pub fn disturbs_files(&self) -> bool {
-        match self {
-            Self::Arm(arm) => !matches!(arm.act, Act::Kill | Act::Hold { .. } | Act::Report),
-            Self::Gofail { terms, .. } => terms.contains("return"),
-            _ if self.alters_stopped_member() => true,
-            _ => matches!(
-                self,
-                Self::FlipBit { .. }
-                    | Self::CorruptValue { .. }
-                    | Self::DiskFault(_)
-                    | Self::Restore { .. }
-                    | Self::ForceNewCluster { .. }
-                    | Self::Swap { .. }
-                    | Self::Downgrade { .. }
-                    | Self::DowngradeCancel
-            ),
-        }
-    }
-
-    pub fn about(&self) -> &'static About {
-        about(self.name()).unwrap_or_else(|| unreachable!("one row makes variant and name"))
     }
 }
 
 /// Looks up an action's metadata by name.
 pub fn about(name: &str) -> Option<&'static About> {
     ACTIONS.iter().find(|row| row.name == name)
-}
-
-#[cfg(test)]
-mod tests {
-    use checker::history::FaultAction;
-
-    use super::{ACTIONS, about};
-
-    #[test]
-    fn recorded_actions_match_the_table() {
-        for action in FaultAction::ALL {
-            let is_step = !matches!(
-                action,
-                FaultAction::Hit
-                    | FaultAction::NoEffect
-                    | FaultAction::FailedStart
-                    | FaultAction::Run
-                    | FaultAction::Traffic
-            );
-            assert_eq!(about(action.name()).is_some(), is_step, "{action:?}");
-        }
-        for name in ACTIONS.iter().map(|row| row.name) {
-            let action = FaultAction::from_name(name);
-            if name.starts_with("wait_") {
-                assert!(action.is_some_and(FaultAction::is_wait), "{name}");
-            }
-            if name.starts_with("member_") {
-                assert!(
-                    action.is_some_and(FaultAction::changes_membership),
-                    "{name}"
-                );
-            }
-        }
-    }
 }

@@ -156,9 +156,14 @@ fn through_releases(f: &mut Fields<'_, '_>, rounds: &Field<'_>, out: &mut Vec<St
 }
 
 pub(crate) fn step(f: &mut Fields<'_, '_>, out: &mut Vec<Step>) {
-    out.extend(read_reuse(f, out.len()));
-    let (index, problems) = (out.len(), f.table.source.count_problems());
+    let mut reuse = read_reuse(f, out.len());
+    let index = out.len() + usize::from(reuse.is_some());
+    let problems = f.table.source.count_problems();
     let step = read_step(f, index);
+    if let (Some(reuse), Some(addition)) = (&mut reuse, &step) {
+        reuse.phase = addition.phase;
+    }
+    out.extend(reuse);
     if step.is_none() || f.table.source.count_problems() > problems {
         f.draft.incomplete.push((index, step.is_some()));
     }

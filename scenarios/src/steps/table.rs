@@ -1,7 +1,11 @@
 //! The [`actions!`] macro, which generates the code for each row of the table of actions.
 
+use checker::history::FaultAction;
+use checker::history::action_traits::{Role, Selects, TargetState};
+
 use crate::stores::Feature;
 
+/// A summary of an action's row in [`FaultAction`].
 #[derive(Clone, Copy, Debug)]
 pub struct About {
     /// The action's name in scenario files, `faults.jsonl` and reports.
@@ -15,37 +19,43 @@ pub struct About {
     /// For an action that undoes another: what an earlier step must have done to the target, as a verb for the error
     /// message. For example, "pauses" for `resume`.
     pub after: Option<&'static str>,
-    /// A phrase for reports, such as "was killed". Empty if the action would not explain a violation.
+    /// A phrase for reports, such as "was killed". Empty unless the step itself is a fault.
     pub effect: &'static str,
     /// Whether the action only waits, writes or heals, and so is not a fault.
     pub quiet: bool,
 }
 
 impl About {
-    pub(super) const PLAIN: Self = Self {
-        name: "",
-        one: false,
-        needs: &[],
-        until: None,
-        after: None,
-        effect: "",
-        quiet: false,
-    };
+    pub(super) fn of(action: FaultAction, needs: &'static [Feature]) -> Self {
+        let traits = action.traits();
+        Self {
+            name: action.name(),
+            one: traits.target != TargetState::NoTarget && !traits.selects(Selects::Several),
+            needs,
+            until: traits.ended_by().first().map(|end| end.name()),
+            after: match traits.role {
+                Role::Undo(verb) => Some(verb),
+                _ => None,
+            },
+            effect: traits.phrase().unwrap_or_default(),
+            quiet: traits.is_quiet(),
+        }
+    }
 }
 
 /// Defines the `Action` enum with its metadata and parser. A row is
 ///
 /// ```text
 /// /// Its effect.
-/// Variant "name in files" [columns of `About`] { field: type = how it is read and sampled }
+/// Variant "name in files" [needs = features] { field: type = how it is read and sampled }
 /// ```
 ///
 /// or `Variant "name" (Struct)` with a `Struct::read`, if fields are not sampled in declaration order. `f` is the
-/// step's table. Fields are read and sampled in the order of the row.
+/// step's table. Fields are read and sampled in the order of the row. [`FaultAction`] must have a variant of the same name.
 macro_rules! actions {
     ($f:ident; $(
         $(#[$about:meta])*
-        $variant:ident $name:literal $([$($column:ident = $value:expr),+])?
+        $variant:ident $name:literal $([needs = &[$($feature:expr),+]])?
         $(($own:ident))?
         $({ $($field:ident: $type:ty = $read:expr),+ })?
     )*) => {
@@ -60,14 +70,19 @@ macro_rules! actions {
             )+ })?,
         )* }
 
-        pub(crate) const ACTIONS: &[About] = &[$(
-            About { name: $name, $($($column: $value,)+)? ..About::PLAIN },
-        )*];
+        pub(crate) static ACTIONS: LazyLock<Vec<About>> = LazyLock::new(|| vec![$(
+            About::of(FaultAction::$variant, &[$($($feature),+)?]),
+        )*]);
 
         impl Action {
             /// The name used in scenario files, `faults.jsonl` and reports.
             pub fn name(&self) -> &'static str {
                 match self { $(Self::$variant { .. } => $name,)* }
+            }
+
+            #[doc(hidden)]
+            pub fn kind(&self) -> FaultAction {
+                match self { $(Self::$variant { .. } => FaultAction::$variant,)* }
             }
 
             pub fn target(&self) -> Option<&Target> {

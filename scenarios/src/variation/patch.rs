@@ -2,29 +2,23 @@
 
 use std::collections::BTreeSet;
 
+use checker::history::FaultAction;
+use checker::history::action_traits::{Role, Touches};
 use toml::{Table, Value};
 
 use super::{VARIATIONS, Variation, idle};
 use crate::stores::flags;
 
-/// The fields and actions by which a scenario depends on exact timing, responses or file contents.
-const EXACT: [&str; 15] = [
-    "limit",
-    "when",
-    "arm",
-    "gofail",
-    "expect",
-    "request",
-    "survey",
-    "token_lifetime",
-    "restore",
-    "restore_backup",
-    "damage_files",
-    "roll_back",
-    "flip_bit",
-    "corrupt_value",
-    "disk_fault",
-];
+/// Whether a field or action of this name makes a scenario depend on exact timing, responses or file contents.
+fn needs_exact_behaviour(name: &str) -> bool {
+    let Some(action) = FaultAction::from_name(name) else {
+        return name == "limit" || name == "when";
+    };
+    let traits = action.traits();
+    matches!(traits.role, Role::ArmedFault | Role::Expectation)
+        || traits.touches_any(&[Touches::Files, Touches::Disk])
+        || action == FaultAction::Survey
+}
 
 impl Variation {
     /// Returns the patched file, or `None` if the variation conflicts with the file or changes nothing.
@@ -70,7 +64,7 @@ impl Variation {
         let uses = |name: &String| used.contains(name.as_str());
         let conflicts = self.unless.iter().any(uses)
             || strings(file.get(VARIATIONS)).contains(&self.name.as_str())
-            || (self.changes_behaviour && EXACT.iter().any(|name| used.contains(name)))
+            || (self.changes_behaviour && used.iter().any(|name| needs_exact_behaviour(name)))
             // The other releases of an upgrade may lack the setting.
             || (self.configures_members() && used.contains("swap"));
         !conflicts && self.needs.iter().all(uses)

@@ -4,7 +4,7 @@
 //! committed entries, so each of its revisions must have the same write as on the final members, whenever it was killed.
 //! If they have compacted a revision, the put that one of them acknowledged with it stands in.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::checks::findings::{Findings, Rule};
 use crate::history::words::{and, moment};
@@ -12,8 +12,10 @@ use crate::history::{
     EffectKind, ObservationRecord, ProcessEventKind, Purpose, Request, StoredRevisions,
 };
 use crate::run::{Op, OptionalRule, Roster, Run};
-use crate::verdict::{Finding, FindingKind, Gap};
+use crate::verdict::{Finding, FindingKind, Gap, Judgement};
 
+const REMOVED: &str = "removed member";
+const PARTLY_COMPARED: &str = "partly compared member";
 const COMPACTED: &str = "the final members have compacted some of the revisions";
 
 /// The digest of the write at each revision.
@@ -40,38 +42,33 @@ struct Difference<'a> {
 pub(super) fn compare(run: &Run<'_>, findings: &mut Findings) {
     for (member, comparison) in compare_all(run, !findings.has_violation()) {
         match comparison {
-            Comparison::Same => findings.judged(1, "removed member"),
+            Comparison::Same => findings.judged(1, REMOVED),
             Comparison::SameInPart => {
-                findings.judged(1, "removed member");
-                findings.not_judged(Gap::NotExposed, 1, "partly compared member", COMPACTED);
+                findings.judged(1, REMOVED);
+                findings.not_judged(Gap::NotExposed, 1, PARTLY_COMPARED, COMPACTED);
             }
             Comparison::Empty => {}
             Comparison::Impossible(why) => {
-                findings.not_judged(Gap::NotExposed, 1, "removed member", why);
+                findings.not_judged(Gap::NotExposed, 1, REMOVED, why);
             }
             Comparison::Differs(difference) => {
-                findings.judged(1, "removed member");
+                findings.judged(1, REMOVED);
                 findings.add_violation(difference.rule, describe(run, member, &difference));
             }
         }
     }
 }
 
-/// The distinct reasons for which removed members could not be compared with the final ones.
+/// The distinct reasons for which a judgement's checks did not compare removed members with the final ones.
 #[doc(hidden)]
-pub fn why_removed_members_are_uncompared(run: &Run<'_>) -> Vec<&'static str> {
-    let mut reasons = Vec::new();
-    for (_, comparison) in compare_all(run, true) {
-        let why = match comparison {
-            Comparison::Impossible(why) => why,
-            Comparison::SameInPart => COMPACTED,
-            Comparison::Same | Comparison::Empty | Comparison::Differs(_) => continue,
-        };
-        if !reasons.contains(&why) {
-            reasons.push(why);
-        }
-    }
-    reasons
+pub fn why_removed_members_are_uncompared(judgement: &Judgement) -> BTreeSet<&str> {
+    let gaps = judgement
+        .checks
+        .iter()
+        .flat_map(|check| &check.coverage.not_judged);
+    gaps.filter(|cases| cases.what == REMOVED || cases.what == PARTLY_COMPARED)
+        .map(|cases| cases.why.as_str())
+        .collect()
 }
 
 /// Acknowledged puts are evidence only if `final_members_agree`.

@@ -1,11 +1,11 @@
 //! Selects the requests that may satisfy a precondition for a finding in a later segment of a long run.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::errors;
 
 use super::{
-    SECOND_NS, compaction_before, deletes, has_rejected_read, is_abandoned_read_txn,
+    CARRIED, SECOND_NS, compaction_before, deletes, has_rejected_read, is_abandoned_read_txn,
     is_negative_grant, is_negative_watch, may_have_acted, rewritten,
 };
 use crate::history::{ProcessEventKind, Request};
@@ -16,19 +16,49 @@ use crate::state::accounts::Accounts;
 /// How many deletes are kept at whose revision the store was compacted, and how many at which it still may be.
 const DELETES_MAX: usize = 64;
 
+/// The requests that a precondition needs from earlier segments.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Carried {
+    /// Only what every segment passes on: effects, exits, and the starts of steps, but not their ends.
+    Common,
+    RejectedReads,
+    AbandonedReads,
+    NegativeGrants,
+    NegativeWatches,
+    SpaceRejections,
+    CorruptRejections,
+    CompactedDeletes,
+    CompactedRewrites,
+    InterruptedCompactions,
+}
+
 pub(crate) fn select_preconditions<'a>(run: &Run<'a>, selection: &mut Selection<'a>) {
-    let accounts = Accounts::of(run);
-    selection.keep_examples(|op| has_rejected_read(&accounts, op));
-    selection.keep_examples(is_abandoned_read_txn);
-    selection.keep_examples(is_negative_grant);
-    selection.keep_examples(is_negative_watch);
-    selection.keep_examples(|op| op.failed_with(errors::is_no_space));
-    selection.keep_examples(|op| op.failed_with(errors::is_corrupt));
-    select_compacted(run, selection, |op| {
-        op.class == Class::Ok && deletes(op.request)
-    });
-    select_compacted(run, selection, |op| !rewritten(op).is_empty());
-    select_interrupted_compactions(run, selection);
+    let distinct: BTreeSet<_> = CARRIED.iter().collect();
+    for carried in distinct {
+        match carried {
+            Carried::Common => {}
+            Carried::RejectedReads => {
+                let accounts = Accounts::of(run);
+                selection.keep_examples(|op| has_rejected_read(&accounts, op));
+            }
+            Carried::AbandonedReads => selection.keep_examples(is_abandoned_read_txn),
+            Carried::NegativeGrants => selection.keep_examples(is_negative_grant),
+            Carried::NegativeWatches => selection.keep_examples(is_negative_watch),
+            Carried::SpaceRejections => {
+                selection.keep_examples(|op| op.failed_with(errors::is_no_space))
+            }
+            Carried::CorruptRejections => {
+                selection.keep_examples(|op| op.failed_with(errors::is_corrupt))
+            }
+            Carried::CompactedDeletes => select_compacted(run, selection, |op| {
+                op.class == Class::Ok && deletes(op.request)
+            }),
+            Carried::CompactedRewrites => {
+                select_compacted(run, selection, |op| !rewritten(op).is_empty())
+            }
+            Carried::InterruptedCompactions => select_interrupted_compactions(run, selection),
+        }
+    }
 }
 
 /// Keeps the writes that pass `test` if the store was compacted at their revision, or may be soon.

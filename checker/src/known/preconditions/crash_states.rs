@@ -3,8 +3,8 @@
 
 use super::defragmentation::has_committed;
 use super::{SECOND_NS, Trigger, compaction_before};
-use crate::history::CrashWindow;
 use crate::history::words::moment;
+use crate::history::{CrashWindow, FaultAction};
 use crate::run::Run;
 use crate::verdict::Finding;
 
@@ -19,8 +19,32 @@ pub(crate) fn loses_power(window: &CrashWindow) -> bool {
     crashes.any(|crash| crash != "kill")
 }
 
-/// The finding's own crash, if it fulfils the precondition or action `name`.
-pub(super) fn find(name: &str, run: &Run<'_>, finding: &Finding) -> Option<Trigger> {
+/// Which crash states meet a precondition.
+#[derive(Clone, Copy)]
+pub(super) enum CrashRule {
+    Never,
+    Always,
+    PowerLoss,
+    /// Those before the first commit after a defragmentation.
+    BeforeCommit,
+    OfOnlyVoter,
+    InCompaction,
+    /// Those within ten seconds of a compaction request.
+    AfterCompaction,
+}
+
+impl CrashRule {
+    pub(super) fn of_action(name: &str) -> Self {
+        if name == FaultAction::PowerLoss.name() {
+            Self::PowerLoss
+        } else {
+            Self::Never
+        }
+    }
+}
+
+/// The finding's own crash, if it meets the rule.
+pub(super) fn find(rule: CrashRule, run: &Run<'_>, finding: &Finding) -> Option<Trigger> {
     let window = window(run, finding)?;
     let (at, crash) = (window.at(), window.crashes.first()?);
     let began = window.first.at.min(at);
@@ -30,26 +54,26 @@ pub(super) fn find(name: &str, run: &Run<'_>, finding: &Finding) -> Option<Trigg
             .any(|at| compaction_before(run.all_ops(), *at, within).is_some())
     };
     let callers = || window.first.functions.iter().chain(&window.last.functions);
-    let is_met = match name {
-        "killed" | "killed-under-load" => true,
+    let is_met = match rule {
+        CrashRule::Always => true,
         // A member that repeats writes has a higher revision at the same index, and not only other keys.
-        "killed-before-commit"
+        CrashRule::BeforeCommit
             if window.problem.index.is_some() && window.problem.field == "keys" =>
         {
             false
         }
-        "killed-before-commit" => !has_committed(run, &window.member, began),
-        "power_loss" => loses_power(window),
-        "killed-alone" => window
+        CrashRule::BeforeCommit => !has_committed(run, &window.member, began),
+        CrashRule::PowerLoss => loses_power(window),
+        CrashRule::OfOnlyVoter => window
             .has_one_voter
             .unwrap_or_else(|| run.roster().voters.len() == 1),
         // The callers tell, unless the store is not a Go program.
-        "killed-in-compaction" | "killed-compacting-delete" if callers().next().is_some() => {
+        CrashRule::InCompaction if callers().next().is_some() => {
             callers().any(|name| name.contains("ompact"))
         }
-        "killed-in-compaction" | "killed-compacting-delete" => follows_compaction(SECOND_NS),
-        "interrupted-compaction" => follows_compaction(10 * SECOND_NS),
-        _ => false,
+        CrashRule::InCompaction => follows_compaction(SECOND_NS),
+        CrashRule::AfterCompaction => follows_compaction(10 * SECOND_NS),
+        CrashRule::Never => false,
     };
     is_met.then(|| Trigger {
         at,

@@ -50,7 +50,10 @@ pub(super) fn reused_address(run: &Run<'_>, finding: &Finding, since: u64) -> Op
     let mut successors = BTreeSet::new();
     for step in run.all_steps() {
         match step.kind() {
-            Some(FaultAction::ReuseAddress) => is_reused = step.completed().is_some(),
+            // Of a step in an earlier segment, only the start is known.
+            Some(FaultAction::ReuseAddress) => {
+                is_reused = step.began.is_some() && !step.outcome.is_failure();
+            }
             Some(FaultAction::MemberAdd) if std::mem::take(&mut is_reused) => {
                 successors.extend(step.targets.iter().map(String::as_str));
             }

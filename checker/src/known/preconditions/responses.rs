@@ -95,7 +95,10 @@ pub(super) fn shifted_leader_clock(
 /// Only a deposed leader can release a read in its own term after a response from a later term.
 pub(super) fn repeated_read_index(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
     let read = cited(run, finding).max_by_key(|op| op.call)?;
-    let old_term = read.term().filter(|_| !read.request.writes())?;
+    if read.request.writes() {
+        return None;
+    }
+    let old_term = read.term()?;
     cited(run, finding).find(|op| op.latest() <= read.call && op.term() > Some(old_term))?;
     let mut retries = of_kind(
         run,

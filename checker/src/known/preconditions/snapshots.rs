@@ -2,7 +2,7 @@
 
 use super::effects::{describe, of_kind};
 use super::membership::{describe_join, joins};
-use super::{AWAY, Trigger, all_effects, is_concerned, is_faulty, step, steps};
+use super::{Trigger, all_effects, is_concerned, is_faulty, keeps_away, step, steps};
 use crate::history::{EffectKind, ProcessEvent, ProcessEventKind};
 use crate::known::members;
 use crate::run::{Run, released};
@@ -37,7 +37,7 @@ fn may_have_received(run: &Run<'_>, since: u64, counts: impl Fn(&str) -> bool) -
     let joined = joins(run)
         .find(|start| counts(&start.member))
         .map(describe_join);
-    let left = steps(run, AWAY, 0)
+    let left = steps(run, keeps_away, 0)
         .find(|(_, targets, _)| targets.iter().any(|target| counts(target)))
         .map(|(name, targets, at)| step(name, targets, at));
     let cause = joined.or(left)?;

@@ -112,12 +112,10 @@ impl Trial {
                     }
                 };
                 let outcome = with_focus(focus, || run.run_unreported(&Progress::new("", true)))?;
-                let steps = run.plan.steps.iter().map(|step| step.action.about());
-                let faults = steps
-                    .filter(|action| {
-                        !action.quiet && action.after.is_none() && outcome.faults_failed == 0
-                    })
-                    .map(|action| action.name);
+                let actions = run.plan.steps.iter().map(|step| &step.action);
+                let faults = actions
+                    .filter(|action| action.traits().is_fault() && outcome.faults_failed == 0)
+                    .map(|action| action.name());
                 let mut observation = Observation::of_outcome(&outcome, self, builds)?;
                 if matches!(aim, Aim::Stall(_)) {
                     observation.note_stall()?;

@@ -19,6 +19,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use checker::history::action_traits::Touches;
 use checker::history::{CrashWindow, Loss};
 use checker::known::Failure;
 use runner::crash::KEPT_STATE;
@@ -226,11 +227,7 @@ impl Pursuit {
 fn with_one_member(plan: &Plan) -> Option<Plan> {
     let needs_peers = |step: &Step| {
         let action = step.action.about();
-        action.needs.contains(&Feature::Clusters)
-            || matches!(
-                step.action,
-                Action::Cut(_) | Action::SlowLink(_) | Action::DropConnections(_)
-            )
+        action.needs.contains(&Feature::Clusters) || step.action.traits().touches(Touches::Links)
     };
     let steps = plan.steps.iter().enumerate();
     let removed: BTreeSet<_> = steps
@@ -278,7 +275,7 @@ fn with_crash_states(plan: &Plan) -> Option<Plan> {
     let has_crash = plan
         .steps
         .iter()
-        .any(|step| step.action.about().until == Some("restart"));
+        .any(|step| step.action.traits().stops_target());
     if !has_crash || plan.cluster.crash_states > 0 {
         return None;
     }

@@ -63,7 +63,7 @@ impl Schedule {
         self.remaining
             .steps
             .iter()
-            .any(|step| !step.action.about().quiet)
+            .any(|step| step.action.traits().is_fault())
     }
 
     /// Why faults were omitted.
@@ -86,7 +86,7 @@ impl Schedule {
             } else if step.action.is_client_fault() {
                 step.after_us = step.after_us.min(self.first_delay_us);
             }
-            if !step.action.about().quiet {
+            if step.action.traits().is_fault() {
                 break;
             }
         }

@@ -77,6 +77,8 @@ pub(super) struct Member {
     pub(super) gofail: Option<PortLease>,
     /// The program that the member runs from its next start.
     pub(super) program: Program,
+    /// Whether a step chose `program`. Otherwise a new member runs the same one as the current members.
+    pub(super) is_swapped: bool,
     pub(super) id: u64,
     pub(super) learner: bool,
     pub(super) lifecycle: Lifecycle,

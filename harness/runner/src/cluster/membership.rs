@@ -111,7 +111,9 @@ impl Cluster {
             if is_restored {
                 member.lineage = Lineage::Restored;
             }
-            if let Some(program) = program {
+            if let Some(program) = program
+                && !member.is_swapped
+            {
                 member.program = program;
             }
             member.learner = learner;

@@ -558,6 +558,7 @@ fn new_member(
         flipped: BTreeSet::new(),
         damaged: false,
         cut_short: false,
+        is_swapped: false,
         slow_fsyncs: Vec::new(),
         processes: Vec::new(),
         searched: logs::LogPosition::default(),

@@ -10,7 +10,9 @@ impl Cluster {
     pub async fn swap(&self, name: &str, store: &str) -> anyhow::Result<String> {
         let program = self.program(store)?;
         let mut members = self.inner.members.lock().await;
-        find_mut(&mut members, name)?.program.clone_from(program);
+        let member = find_mut(&mut members, name)?;
+        member.program.clone_from(program);
+        member.is_swapped = true;
         Ok(format!("{name} runs {store} from its next start on"))
     }
 

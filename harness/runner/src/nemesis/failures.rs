@@ -6,6 +6,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anyhow::bail;
+use checker::history::action_traits::{Role, Touches};
 use scenarios::plan::Action;
 
 use super::overlap::RunningStep;
@@ -43,18 +44,19 @@ impl Failures {
         action: &Action,
         targets: &[String],
     ) -> anyhow::Result<()> {
-        let relies_on = |failed: &&FailedStep| match action {
-            // These undo whatever part of a failed step took effect. A second `flip_bit` does too.
-            Action::Resume { .. }
-            | Action::HealNetwork { .. }
-            | Action::DiskHeal { .. }
-            | Action::AlarmClear { .. }
-            | Action::RepairValue { .. }
-            | Action::FlipBit { .. } => false,
+        let traits = action.traits();
+        let ends_own_effect =
+            traits.ended_by() == [action.kind()] && traits.touches(Touches::Files);
+        let relies_on = |failed: &&FailedStep| match traits.role {
+            // These undo whatever part of a failed step took effect, as a second `flip_bit` does. A restart would use it.
+            _ if ends_own_effect || traits.ends_fault() && !traits.may_start_process() => false,
             // Expectations are skipped after any failure, and are listed as not checked.
-            Action::Request(_) | Action::Expect(_) | Action::TokenLifetime { .. } => false,
-            Action::Swap { .. } | Action::Restore { .. } | Action::ForceNewCluster { .. } => true,
-            _ if action.alters_stopped_member() => true,
+            Role::Expectation => false,
+            _ if action.alters_stopped_member()
+                || traits.touches_any(&[Touches::Cluster, Touches::Release]) =>
+            {
+                true
+            }
             _ => !targets.is_empty() && targets.iter().all(|name| failed.members.contains(name)),
         };
         match self.list().iter().find(relies_on) {

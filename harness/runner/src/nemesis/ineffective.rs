@@ -1,6 +1,7 @@
 //! Detects steps that would change nothing, given the state of the cluster when they are due.
 
 use anyhow::bail;
+use checker::history::action_traits::ProcessChange;
 use scenarios::plan::{Action, Target};
 
 use super::Nemesis;
@@ -22,10 +23,9 @@ impl Nemesis {
         let targets = step.targets();
         if step.origin == Origin::Unplanned {
             // Other actions may have no effect, since tests also heal as a precaution.
-            if matches!(
-                action,
-                Action::Restart { .. } | Action::Pause { .. } | Action::Resume { .. }
-            ) && let Some(why) = self.why_all_unaffected(action, targets).await
+            use ProcessChange::{Pauses, Resumes, Starts};
+            if matches!(action.traits().process, Starts | Pauses | Resumes)
+                && let Some(why) = self.why_all_unaffected(action, targets).await
             {
                 bail!("{why}, so {} would have no effect", action.name());
             }

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use checker::history::action_traits::{Delivery, Selects, TargetState, Touches};
 use scenarios::plan::{Action, Step, Target};
 use tokio::time::sleep;
 
@@ -77,15 +78,14 @@ impl RunningStep {
     fn has_reached(&self, member: &String) -> bool {
         let receivers = self.requests.receivers();
         let is_target = self.targets().contains(member);
-        if self.action.takes_via() {
+        match self.action.traits().delivery {
             // Raft takes the request to every member.
-            !receivers.is_empty()
-        } else if is_sent_to_target(&self.action) {
-            receivers.contains(member)
-        } else if matches!(self.action, Action::MoveLeader { .. }) {
-            receivers.contains(member) || is_target && !receivers.is_empty()
-        } else {
-            self.has_begun() && (is_target || self.targets().is_empty())
+            Delivery::AnyVoter => !receivers.is_empty(),
+            Delivery::EachTarget => receivers.contains(member),
+            Delivery::Leader => receivers.contains(member) || is_target && !receivers.is_empty(),
+            Delivery::Instant | Delivery::Procedure | Delivery::FollowsClients => {
+                self.has_begun() && (is_target || self.targets().is_empty())
+            }
         }
     }
 }
@@ -159,13 +159,7 @@ impl Nemesis {
                 }
                 have_processes
             }
-            // These take effect at once, and the next step may rely on that.
-            Action::Kill { .. }
-            | Action::Pause { .. }
-            | Action::Resume { .. }
-            | Action::Cut(_)
-            | Action::Arm(_) => false,
-            _ => true,
+            action => action.traits().delivery != Delivery::Instant,
         }
     }
 
@@ -198,15 +192,16 @@ impl Nemesis {
         for other in self.background.running() {
             let must_wait = match &other.action {
                 _ if other.index >= step.index => false,
-                Action::MemberAdd { .. } if !other.has_begun() => !step.action.can_precede_start(),
+                Action::MemberAdd { .. } if !other.has_begun() => {
+                    !step.action.traits().selects(Selects::Joining)
+                }
                 Action::MemberAdd { name, .. } => needs_serving || !cluster.has_started(name).await,
                 _ if !other.has_begun() => false,
                 Action::Restart { .. } => needs_serving,
                 Action::MemberRemove { .. } => matches!(step.action, Action::ReuseAddress { .. }),
-                Action::Kill { .. } | Action::Terminate { .. } | Action::PowerLoss(_) => {
-                    matches!(step.action, Action::Restart { .. })
+                action => {
+                    action.traits().stops_target() && matches!(step.action, Action::Restart { .. })
                 }
-                _ => false,
             };
             if must_wait {
                 busy.extend_from_slice(other.targets());
@@ -218,7 +213,7 @@ impl Nemesis {
 
     pub(super) fn note_begin(&self, step: &RunningStep) {
         let now = self.admin.recorder().clock().now();
-        if is_disruptive(&step.action) {
+        if step.action.traits().interrupts_requests() {
             self.admin.cluster().disruptions().note(now);
         }
         if step.origin == Origin::Background {
@@ -236,15 +231,10 @@ impl Nemesis {
     /// Whether the error of a step only means that the plan's own fault left the outcome of its operation unknown.
     /// Operations on which later steps rely, such as changes of membership or auth, are retried instead.
     pub(super) fn has_unknown_outcome(&self, step: &RunningStep) -> bool {
-        let may_stay_unknown = is_sent_to_target(&step.action)
-            || matches!(
-                step.action,
-                Action::MoveLeader { .. }
-                    | Action::Compact { .. }
-                    | Action::Puts { .. }
-                    | Action::FillLog { .. }
-                    | Action::LeaseChurn { .. }
-            );
+        let traits = step.action.traits();
+        let is_retried =
+            traits.touches_any(&[Touches::Membership, Touches::Accounts, Touches::Alarms]);
+        let may_stay_unknown = traits.is_request() && !is_retried;
         may_stay_unknown && self.is_interrupted(step) && !step.requests.is_rejected()
     }
 
@@ -263,50 +253,13 @@ impl Nemesis {
     }
 }
 
-/// Whether an action consists of requests that each target handles alone.
-fn is_sent_to_target(action: &Action) -> bool {
-    matches!(
-        action,
-        Action::Defragment { .. }
-            | Action::Snapshot { .. }
-            | Action::Inspect { .. }
-            | Action::SortedReads { .. }
-    )
-}
-
 /// Whether a process that does not serve yet is not enough for an action.
 fn needs_serving_target(action: &Action) -> bool {
-    is_sent_to_target(action)
-        || matches!(
-            action,
-            Action::MoveLeader { .. }
-                | Action::MemberPromote { .. }
-                | Action::MemberRemove { .. }
-                | Action::MemberUpdate { .. }
-                | Action::WaitCaughtUp { .. }
-                | Action::Backup { .. }
-                | Action::Restore { .. }
-                | Action::UnhelpfulClients(_)
-        )
-}
-
-/// Whether an action can interrupt another step's request or join. An armed fault counts once it makes a member exit.
-fn is_disruptive(action: &Action) -> bool {
-    matches!(
-        action,
-        Action::Kill { .. }
-            | Action::Terminate { .. }
-            | Action::Pause { .. }
-            | Action::PowerCycle { .. }
-            | Action::PowerLoss(_)
-            | Action::RollingRestart { .. }
-            | Action::Cut(_)
-            | Action::SlowLink(_)
-            | Action::DropConnections(_)
-            | Action::BlackholeMember { .. }
-            | Action::MoveLeader { .. }
-            | Action::MemberAdd { .. }
-            | Action::MemberRemove { .. }
-            | Action::MemberUpdate { .. }
-    )
+    let traits = action.traits();
+    match traits.target {
+        TargetState::Serving => true,
+        // The target may be down. But if it is starting, its start must not see the change.
+        TargetState::Any => traits.touches(Touches::Membership) && traits.is_request(),
+        TargetState::NoTarget | TargetState::Stopped | TargetState::Running => false,
+    }
 }

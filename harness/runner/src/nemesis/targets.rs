@@ -1,6 +1,7 @@
 //! Resolves the target of a step to members.
 
 use anyhow::{anyhow, bail};
+use checker::history::action_traits::Selects;
 use scenarios::plan::{Action, Target};
 
 use super::{Nemesis, STEP_LIMIT};
@@ -22,7 +23,7 @@ impl Nemesis {
             let cluster = self.admin.cluster();
             let is_allowed = if cluster.was_removed(target).await {
                 action.applies_to_removed()
-            } else if action.can_precede_start() && !members.contains(target) {
+            } else if action.traits().selects(Selects::Joining) && !members.contains(target) {
                 cluster.await_member(target).await?;
                 true
             } else {
@@ -62,7 +63,7 @@ impl Nemesis {
             Target::Bound(name) => vec![bound(name).await?],
             Target::AllButBound(name) => all_but(&bound(name).await?).await,
             Target::Leader(name) => {
-                let leader = self.admin.leader_or_last(STEP_LIMIT).await?;
+                let leader = self.admin.running_leader_or_last(STEP_LIMIT).await?;
                 self.bound.lock().await.insert(name.clone(), leader.clone());
                 self.chosen.lock().await.insert(leader.clone());
                 vec![leader]

@@ -121,7 +121,7 @@ async fn set_up(
     };
     let mut steps = plan.steps.iter();
     let has_fault =
-        steps.any(|step| step.phase != StepPhase::Traffic && !step.action.about().quiet);
+        steps.any(|step| step.phase != StepPhase::Traffic && step.action.traits().is_fault());
     match prepared {
         Ok((mut faults, ())) => {
             faults += early;

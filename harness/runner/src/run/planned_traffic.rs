@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use checker::history::{FaultAction, FaultPhase};
 use futures_util::future::BoxFuture;
-use scenarios::plan::{Action, Plan, about};
+use scenarios::plan::{Action, Plan};
 use scenarios::stores::{Feature, lacks};
 use tokio::sync::watch;
 
@@ -174,8 +174,7 @@ impl Clients {
         long_run.set_traffic_end(Some(end));
         let steps = nemesis.walk_traffic(schedule, end, |step| {
             progress.now(step);
-            if about(step).is_some_and(|action| !action.effect.is_empty() && action.after.is_none())
-            {
+            if FaultAction::from_name(step).is_some_and(|action| action.traits().is_fault()) {
                 long_run.add_fault();
             }
         });

@@ -23,9 +23,10 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use checker::history::action_traits::Touches;
 use checker::history::{Bytes, FaultAction, FaultPhase, Purpose, RangeRequest, Request};
 use futures_util::future::try_join_all;
-use scenarios::plan::{Act, Action, Plan};
+use scenarios::plan::{Action, Plan};
 
 use crate::cluster::Cluster;
 use crate::workload::admin::{ASK_LIMIT, Admin};
@@ -108,10 +109,13 @@ pub(crate) async fn stuck_members(admin: &Admin, limit: Duration) -> anyhow::Res
 
 /// Whether a step other than `delay_threads` can keep a running, connected member from serving for a long time.
 pub(crate) fn may_block_members(plan: &Plan) -> bool {
-    plan.steps.iter().any(|step| match &step.action {
-        Action::Arm(arm) => !matches!(arm.act, Act::Skip { .. } | Act::Report),
-        Action::Gofail { .. } | Action::DiskFault(_) | Action::SortedReads { .. } => true,
-        _ => false,
+    plan.steps.iter().any(|step| {
+        let traits = step.action.traits();
+        match &step.action {
+            Action::DelayThreads(_) => false,
+            Action::Arm(_) => traits.touches(Touches::Threads),
+            _ => traits.is_fault() && traits.touches_any(&[Touches::Threads, Touches::Disk]),
+        }
     })
 }
 

@@ -122,8 +122,6 @@ impl ContextEvent {
             let path = is_path.then(|| format!(" {}", self.detail));
             let rest = String::from_iter(path.into_iter().chain(caller));
             format!("{members} logged \"{text}\"{rest}")
-        } else if text.starts_with("killed ") || text.starts_with("held ") {
-            format!("{members} was {text}")
         } else {
             format!("{members} {text}").trim_start().to_owned()
         }

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use checker::history::action_traits::{Role, Touches};
 use checker::history::words::{and, verb};
 use checker::history::{FaultAction, ProcessEventKind, Request, Response, StatusResponse};
 use checker::run::Class;
-use scenarios::plan::{Act, Action, about};
+use scenarios::plan::{Act, Action};
 
 use super::{ContextEvent, Focus, Relevance};
 use crate::faults::FaultSpan;
@@ -108,23 +109,21 @@ fn restored_index<'a>(
 }
 
 fn step(recorded: &Recorded<'_>, span: &FaultSpan<'_>, focus: &Focus<'_>) -> Option<ContextEvent> {
-    let row = about(span.action);
-    let planned = recorded.report.plan.steps.get(span.step);
-    let only_arms = span.trigger.is_none()
-        && planned
-            .is_some_and(|step| matches!(step.action, Action::Arm(_) | Action::DelayThreads(_)));
+    let only_arms = matches!(
+        span.kind(),
+        Some(FaultAction::Arm | FaultAction::DelayThreads)
+    );
     // The end of a fault is part of the fault's own event.
-    let ends_fault = row.is_some_and(|row| row.after.is_some());
+    let ends_fault = span
+        .traits
+        .is_some_and(|traits| matches!(traits.role, Role::Undo(_)));
     if !span.was_done() || only_arms || ends_fault {
         return None;
     }
-    let effect = row
-        .map(|row| row.effect)
-        .filter(|effect| !effect.is_empty());
-    let text = match (&span.trigger, effect, span.outcome) {
+    let text = match (&span.trigger, span.phrase(), span.outcome) {
         (Some(trigger), ..) => match file_name(span) {
-            Some(file) => format!("{trigger} on {file}"),
-            None => trigger.clone(),
+            Some(file) => format!("{} on {file}", trigger.phrase()),
+            None => trigger.phrase(),
         },
         (.., outcome) if outcome.is_failure() => {
             format!("began step {}, which failed", span.action)
@@ -172,9 +171,9 @@ fn changes_state_during_fault(
     span: &FaultSpan<'_>,
     focus: &Focus<'_>,
 ) -> bool {
-    let changes_state = ["alarm", "auth", "grant", "revoke"]
-        .iter()
-        .any(|part| span.action.contains(part));
+    let changes_state = span.traits.is_some_and(|traits| {
+        traits.touches_any(&[Touches::Alarms, Touches::Accounts]) && traits.is_request()
+    });
     changes_state
         && recorded.faults.iter().any(|fault| {
             (fault.from..fault.until).contains(&span.from)

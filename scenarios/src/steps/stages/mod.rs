@@ -72,9 +72,9 @@ pub struct Stage {
     pub phrase: &'static str,
     /// The target of a step that names none: the member that reaches this stage.
     pub(crate) target: &'static str,
-    symbol: &'static [&'static str],
+    pub(crate) symbol: &'static [&'static str],
     edge: Edge,
-    pub(super) called_from: Option<&'static str>,
+    pub(crate) called_from: Option<&'static str>,
     pub point: &'static str,
     pub(super) hit: u64,
     /// Text that etcd logs near this stage, which the fallback waits for.

@@ -3,6 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use checker::history::Bytes;
+use checker::history::action_traits::Touches;
 use scenarios::plan::{Act, Action, Arm, Event, Place, Plan, Shape, StagedOperation, Step, Target};
 
 use super::shell::{member_number, seconds, user_name, word};
@@ -251,6 +252,7 @@ fn describe(number: usize, step: &Step) -> String {
         .when
         .as_ref()
         .is_some_and(|when| matches!(when.event, Event::Hit { .. }));
+    let traits = step.action.traits();
     let what = match &step.action {
         Action::Arm(arm) => &describe_armed(arm),
         Action::DelayThreads(_) => "holds threads briefly inside functions, as a busy machine can",
@@ -259,24 +261,18 @@ fn describe(number: usize, step: &Step) -> String {
             "gives a removed member's name and addresses to the next new member"
         }
         Action::Gofail { .. } => "sets a failpoint",
-        Action::Disarm { .. } | Action::Release { .. } | Action::DiskHeal { .. } => {
-            "undoes an injected fault"
-        }
+        _ if traits.ends_fault() => "undoes an injected fault",
         Action::PowerLoss(_) => {
             "injects a disk fault: it kills the process and discards unsynced writes"
         }
         Action::DiskFault(_) => "injects a disk fault: file operations fail or stall",
-        Action::FlipBit { .. }
-        | Action::CorruptValue { .. }
-        | Action::RepairValue { .. }
-        | Action::DamageFiles(_)
-        | Action::RollBack { .. } => "injects a disk fault: it changes a stored file",
+        _ if traits.touches(Touches::Files) && !traits.touches(Touches::Cluster) => {
+            "injects a disk fault: it changes a stored file"
+        }
         action if is_isolation(action) => {
             "cuts all links to peers; the script pauses the process instead"
         }
-        Action::Cut(_) | Action::SlowLink(_) | Action::DropConnections(_) => {
-            "injects a network fault"
-        }
+        _ if traits.touches(Touches::Links) => "injects a network fault",
         _ if awaits_hit => "waits for an injected fault to fire",
         _ => "has no equivalent in the script",
     };

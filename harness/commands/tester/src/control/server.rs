@@ -8,6 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use checker::history::FaultAction;
+use checker::history::action_traits::{Role, Use};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{CONTENT_TYPE, HeaderValue};
@@ -32,32 +34,6 @@ const REQUEST_BYTES_MAX: usize = 1 << 14;
 
 /// How long a client may take to send its request.
 const READ_LIMIT: Duration = Duration::from_secs(30);
-
-/// The actions that only a scenario file can use: the user's test command cannot request them with `gauntlet fault`.
-/// Some need preparation before the run, some must be in the plan for the checker to know about them, and some act on
-/// gauntlet's own clients.
-const SCENARIO_ONLY: [&str; 20] = [
-    "arm",
-    "backup",
-    "restore_backup",
-    "clients_pause",
-    "clients_resume",
-    "clock",
-    "corrupt_value",
-    "delay_threads",
-    "disk_fault",
-    "downgrade",
-    "expect",
-    "flip_bit",
-    "gofail",
-    "repair_value",
-    "request",
-    "sleep",
-    "survey",
-    "swap",
-    "token_lifetime",
-    "unhelpful_clients",
-];
 
 /// An HTTP status, and the reason for it.
 type Rejection = (StatusCode, String);
@@ -210,7 +186,10 @@ async fn handle(
         .seed
         .wrapping_add(state.requests.load(Ordering::Relaxed) as u64);
     let name = decode(name).replace('-', "_");
-    if SCENARIO_ONLY.contains(&name.as_str()) {
+    if FaultAction::from_name(&name).is_some_and(|action| {
+        let traits = action.traits();
+        traits.role != Role::Record && !traits.is_usable(Use::OnRequest)
+    }) {
         return Err(invalid(format!("{name} works only in a scenario file")));
     }
     let action = scenarios::parse_action(&name, &fields, members, seed).map_err(invalid)?;
@@ -258,14 +237,4 @@ fn decode(text: &str) -> String {
     percent_decode_str(&text.replace('+', " "))
         .decode_utf8_lossy()
         .into_owned()
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn every_scenario_only_action_exists() {
-        for name in super::SCENARIO_ONLY {
-            assert!(scenarios::plan::about(name).is_some(), "{name}");
-        }
-    }
 }

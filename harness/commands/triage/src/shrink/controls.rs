@@ -13,11 +13,11 @@ pub(super) fn control_plans(plan: &Plan) -> Vec<(String, Plan)> {
     let mut seen = BTreeSet::new();
     let mut controls = Vec::new();
     for (index, step) in plan.steps.iter().enumerate() {
-        let about = step.action.about();
+        let traits = step.action.traits();
         let name = fault_name(&step.action);
         // Without a step that undoes a fault, such as a restart, the end of the run does the same.
-        let is_fault = !about.quiet && about.after.is_none() && !is_expectation(step);
-        if !is_fault || !seen.insert(name) {
+        let may_be_cause = !traits.is_quiet() && !traits.ends_fault() && !is_expectation(step);
+        if !may_be_cause || !seen.insert(name) {
             continue;
         }
         let gone = steps_named(plan, name);

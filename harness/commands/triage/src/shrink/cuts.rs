@@ -66,7 +66,7 @@ fn rounds(plan: &Plan) -> Vec<Range<usize>> {
                 .filter(|&index| steps[index].action.name() == name)
                 .collect()
         };
-        let faults = steps.iter().filter(|step| !step.action.about().quiet);
+        let faults = steps.iter().filter(|step| step.action.traits().is_fault());
         faults
             .map(|step| indexes_of(step.action.name()))
             .find(|indexes: &Vec<usize>| indexes.len() > 1)

@@ -7,15 +7,13 @@
 //! A `request`, `expect` or `token_lifetime` step, or the step that failed, therefore keeps all earlier steps with
 //! their delays, all clients and all members. Such a step in the background, or a limit, keeps everything.
 
+use checker::history::action_traits::Role;
 use checker::known::{Failure, Target};
 use checker::verdict::{FindingKind, Guarantee};
-use scenarios::plan::{Action, Plan, Step};
+use scenarios::plan::{Plan, Step};
 
 pub(super) fn is_expectation(step: &Step) -> bool {
-    matches!(
-        step.action,
-        Action::Request(_) | Action::Expect(_) | Action::TokenLifetime { .. }
-    )
+    step.action.traits().role == Role::Expectation
 }
 
 /// Whether a store that meets the expectations and limits of `plan` must also meet those that are left in `smaller`.

@@ -754,6 +754,24 @@ impl Admin {
         self.leader(limit).await
     }
 
+    /// Like [`Admin::leader_or_last`], but waits for the successor of a leader that is down, if one can be elected.
+    pub(crate) async fn running_leader_or_last(&self, limit: Duration) -> anyhow::Result<String> {
+        let start = Instant::now();
+        loop {
+            let leader = self.leader_or_last(limit).await?;
+            if self.cluster.is_running(&leader).await || !self.cluster.has_quorum().await {
+                return Ok(leader);
+            }
+            if start.elapsed() > limit {
+                bail!(
+                    "{leader} is down, and has no successor after {} s",
+                    limit.as_secs()
+                );
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
     /// Waits until a member's applied index reaches the highest that another voter had when the wait began, or
     /// it crashes.
     pub async fn wait_caught_up(

@@ -1,0 +1,112 @@
+//! Preconditions about the watch that a finding cites.
+
+use api::errors;
+
+use super::{Trigger, is_written_after};
+use crate::checks::CarriedWatches;
+use crate::history::Event;
+use crate::run::{OperationId, Run, Watch};
+use crate::verdict::Finding;
+
+pub(super) fn first_events(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    let watch =
+        cited_watch(run, finding).filter(|watch| !CarriedWatches::had_previous(run, watch))?;
+    // The server knows the watch's options before it confirms the creation.
+    let confirmed_at = watch.messages.first()?.at;
+    let bare = events(watch).take_while(|(_, event)| event.prev_kv.is_none());
+    let (_, last) = bare.filter(|(_, event)| has_previous(event)).last()?;
+    if is_written_after(run, last.kv.mod_revision, confirmed_at) {
+        return None;
+    }
+    covers_only_leading_events(finding, events(watch)).then(|| Trigger {
+        at: since,
+        text: "the start of the watch, of which these are the first events".into(),
+    })
+}
+
+pub(super) fn last_events(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    let watch = cited_watch(run, finding)?;
+    let responses = || watch.messages.iter().map(|message| &message.response);
+    let is_canceled =
+        responses().any(|response| response.canceled && response.compact_revision == 0);
+    // The server keeps the watch's options until it gets the cancel request.
+    let requested_at = responses()
+        .map(|response| response.meanwhile.taken_back)
+        .max();
+    if finding.at < requested_at {
+        return None;
+    }
+    (is_canceled && covers_only_leading_events(finding, events(watch).rev())).then(|| Trigger {
+        at: since,
+        text: "the cancellation of the watch, of which these are the last events".into(),
+    })
+}
+
+pub(super) fn canceled_as_compacted(
+    run: &Run<'_>,
+    finding: &Finding,
+    since: u64,
+) -> Option<Trigger> {
+    if finding.facts.missing.is_some() {
+        return None;
+    }
+    let watch = cited_watch(run, finding)?;
+    let mut messages = watch.messages.iter();
+    messages
+        .find(|message| message.response.compact_revision > 0 && Some(message.at) == finding.at)?;
+    Some(Trigger {
+        at: watch.op.call.max(since),
+        text: format!("the start of the watch ({})", watch.op.id),
+    })
+}
+
+pub(super) fn denied_on_stream(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    let stream_of = |watch: &Watch<'_>| watch.request.stream.unwrap_or(watch.op.id.number());
+    let watch = cited_watch(run, finding)?;
+    let created = watch.messages.first()?;
+    let mut neighbours = run
+        .watches
+        .iter()
+        .filter(|other| other.op.id != watch.op.id && stream_of(other) == stream_of(watch));
+    neighbours.find_map(|other| {
+        let denial = other.messages.first()?;
+        let is_trigger = denial.at >= since.max(created.at)
+            && denial.response.watch_id == created.response.watch_id
+            && errors::messages::is_permission_denied(&denial.response.cancel_reason);
+        is_trigger.then(|| Trigger {
+            at: denial.at,
+            text: format!("a watch on the same stream was denied ({})", other.op.id),
+        })
+    })
+}
+
+pub(super) fn cited_watch<'r, 'a>(run: &'r Run<'a>, finding: &Finding) -> Option<&'r Watch<'a>> {
+    run.watches.iter().find(|watch| {
+        let mut cited = finding.operations.iter();
+        cited.any(|id| watch.op.id == OperationId::History(*id))
+    })
+}
+
+/// A watch's events with their arrival times.
+fn events<'w>(watch: &'w Watch<'_>) -> impl DoubleEndedIterator<Item = (u64, &'w Event)> {
+    watch.messages.iter().flat_map(|message| {
+        let events = message.response.events.iter();
+        events.map(|event| (message.at, event))
+    })
+}
+
+/// A put that creates its key has no previous value.
+fn has_previous(event: &Event) -> bool {
+    event.kv.version != 1
+}
+
+/// Whether all events that the finding reports are in the initial run of `events` that lack `prev_kv`.
+fn covers_only_leading_events<'e>(
+    finding: &Finding,
+    events: impl Iterator<Item = (u64, &'e Event)>,
+) -> bool {
+    let bare = events.take_while(|(_, event)| event.prev_kv.is_none());
+    let lacking = bare.filter(|(_, event)| has_previous(event));
+    let times = Vec::from_iter(lacking.map(|(at, _)| at));
+    finding.more < times.len() as u64 && times.into_iter().min() == finding.at
+}
