@@ -123,6 +123,10 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
     judge_reports(run, options, &reports, gap.as_ref(), needs_dropped_write)
 }
 
+/// The unit in which coverage counts the part of a history that a restore has discarded.
+#[doc(hidden)]
+pub const DISCARDED_HISTORY: &str = "discarded history";
+
 /// The guarantees that need only requests and responses. A discarded history has no final state.
 const OF_RESPONSES: [Guarantee; 8] = [
     Guarantee::Linearizable,
@@ -154,7 +158,7 @@ pub fn judge_restored(
             check.coverage.add_gap(
                 Gap::NotExposed,
                 1,
-                "discarded history",
+                DISCARDED_HISTORY,
                 "its cluster was replaced",
             );
         }
@@ -175,7 +179,7 @@ pub fn judge_restored(
         check.coverage = Coverage::default();
         check.coverage.add_judged(
             usize::from(check.verdict == Verdict::Holds),
-            "discarded history",
+            DISCARDED_HISTORY,
         );
     }
     let total = parts::merge(run, own, &parts::labelled(before, "before the restore"));

@@ -4,6 +4,7 @@ use checker::checks::{self, why_removed_members_are_uncompared};
 use checker::history::{
     Effect, EffectKind, FileChange, FileEvent, ObservationRecord, StoredRevisions,
 };
+use checker::judge::{Options, judge};
 use checker::run::{About, Conformance, Recorded, Run};
 use checker::verdict::Guarantee::Converges;
 use checker::verdict::Verdict::{Holds, Violated};
@@ -43,8 +44,14 @@ fn with_removed(first: i64, values: &str) -> Recorded {
     ])
 }
 
-fn uncompared(records: &Recorded) -> Vec<&'static str> {
-    why_removed_members_are_uncompared(&Run::of(records, About::default()))
+fn uncompared(records: &Recorded) -> Vec<String> {
+    uncompared_in(&mut Run::of(records, About::default()))
+}
+
+fn uncompared_in(run: &mut Run<'_>) -> Vec<String> {
+    let judgement = judge(run, &Options::default());
+    let reasons = why_removed_members_are_uncompared(&judgement);
+    reasons.into_iter().map(str::to_owned).collect()
 }
 
 #[test]
@@ -101,7 +108,7 @@ fn acknowledged_puts_stand_in_for_compacted_revisions() {
         let mut run = Run::of(&records, about);
         run.conformance = Conformance::full();
         assert_eq!(checks::one(&run, Converges).unwrap().verdict, verdict);
-        assert_eq!(why_removed_members_are_uncompared(&run), [""; 0]);
+        assert_eq!(uncompared_in(&mut run), [""; 0]);
     }
 }
 

@@ -68,17 +68,21 @@ fn caller(operation: &FileOperation) -> Option<&str> {
 
 /// Names an operation: "the commit in defrag", or "a write to a WAL file" if it has no telling caller.
 pub(crate) fn event(operation: &FileOperation) -> String {
+    let action = action(operation);
+    match caller(operation) {
+        Some(caller) => format!("the {action} in {caller}"),
+        None => format!("a {action}"),
+    }
+}
+
+fn action(operation: &FileOperation) -> String {
     let file = file(operation);
-    let action = match operation.verb.as_str() {
+    match operation.verb.as_str() {
         "write" | "sync" if operation.path == "member/snap/db" => "commit".into(),
         _ if operation.changes_data() => format!("write to {file}"),
         verb @ ("sync" | "rename") => format!("{verb} of {file}"),
         "remove" => format!("removal of {file}"),
         _ => format!("creation of {file}"),
-    };
-    match caller(operation) {
-        Some(caller) => format!("the {action} in {caller}"),
-        None => format!("a {action}"),
     }
 }
 
@@ -115,8 +119,8 @@ pub(crate) fn span(window: &CrashWindow) -> String {
         format!("right after {first}")
     } else if event(end) == first {
         format!("between {first} and a later one")
-    } else if let Some(action) = event(end).strip_prefix("a ") {
-        format!("between {first} and a later {action}")
+    } else if caller(end).is_none() {
+        format!("between {first} and a later {}", action(end))
     } else {
         format!("between {first} and {}", event(end))
     }

@@ -222,7 +222,7 @@ pub(super) fn alterations(recorded: &Recorded<'_>) -> Vec<String> {
     if checks
         .iter()
         .flat_map(|check| &check.coverage.judged)
-        .any(|cases| cases.what.starts_with("discarded histor"))
+        .any(|cases| cases.what == checker::judge::DISCARDED_HISTORY)
     {
         sentences.push(
             "The requests that the restore discarded were checked separately, and are not shown."

@@ -56,7 +56,7 @@ pub(super) fn describe(op: &Op<'_>, focus: Focus<'_>) -> String {
     };
     // A diverged member loses such a write because its condition fails there.
     let asked = match op.request {
-        history::Request::Txn(txn) if !txn.compare.is_empty() && asked.starts_with("sets ") => {
+        history::Request::Txn(txn) if is_conditional_put(txn, op.response(), focus) => {
             format!("conditionally {asked}")
         }
         _ => asked,
@@ -231,6 +231,24 @@ fn about<'t>(ops: &'t [TxnOp], focus: Focus<'_>) -> Option<&'t TxnOp> {
     found.min_by_key(|op| matches!(op, TxnOp::Range(_)))
 }
 
+/// Whether a transaction has a condition, and is described by one put of the branch that it took or was meant to take.
+fn is_conditional_put(txn: &TxnRequest, response: Option<&Response>, focus: Focus<'_>) -> bool {
+    let branch = match response {
+        Some(Response::Txn(response)) if !response.succeeded => &txn.failure,
+        _ => &txn.success,
+    };
+    !txn.compare.is_empty() && matches!(single_change(branch, focus), Some(TxnOp::Put(_)))
+}
+
+/// The operation by which a branch is described: the one on `focus.key`, or else its only write.
+fn single_change<'t>(ops: &'t [TxnOp], focus: Focus<'_>) -> Option<&'t TxnOp> {
+    let mut writes = ops.iter().filter(|op| op.writes());
+    about(ops, focus).or_else(|| match (writes.next(), writes.next()) {
+        (only, None) => only,
+        _ => None,
+    })
+}
+
 /// Describes a transaction branch: `sets k/1 to "c3.4"`, or `changes k/1 and k/4`.
 fn changes(ops: &[TxnOp], focus: Focus<'_>) -> String {
     let is_write = |op: &&TxnOp| op.writes();
@@ -243,12 +261,7 @@ fn changes(ops: &[TxnOp], focus: Focus<'_>) -> String {
         return format!("{inner} in a nested transaction");
     }
     let writes: Vec<_> = ops.iter().filter(is_write).collect();
-    let single = match (about(ops, focus), writes.as_slice()) {
-        (Some(about), _) => Some(about),
-        (None, [only]) => Some(*only),
-        _ => None,
-    };
-    match single {
+    match single_change(ops, focus) {
         Some(TxnOp::Put(asked)) => return put(asked, focus),
         Some(TxnOp::Delete(req)) => {
             return format!("deletes {}", range(&req.key, &req.range_end, SHORT));

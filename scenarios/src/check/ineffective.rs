@@ -137,6 +137,9 @@ impl<'p> Simulation<'p> {
             Action::Resume { .. } if is(|fact| fact.paused.map(|paused| !paused)) => {
                 reject("is not paused at this step")
             }
+            Action::MemberRemove { .. } if *target == Target::All => {
+                Err("a cluster cannot remove all its members; use \"all but NAME\"".into())
+            }
             Action::MemberPromote { .. } if is(|fact| fact.learner.map(|learner| !learner)) => {
                 reject("is already a voter")
             }

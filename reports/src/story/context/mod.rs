@@ -177,7 +177,7 @@ impl Story {
     ) {
         let mut context = describe(recorded, violation, files);
         for event in &mut context.events {
-            event.is_only_for_report = is_told(event, &self.about)
+            event.is_only_for_report = self.tells(event)
                 || logged::is_off_topic(
                     event,
                     violation.check.guarantee,
@@ -189,12 +189,15 @@ impl Story {
             self.log = lines_around(&files.logs, member, since);
         }
     }
-}
 
-/// Whether [`Story::about`] has an event's text, or the place at which an armed fault killed its member.
-fn is_told(event: &ContextEvent, about: &str) -> bool {
-    let text = event.text.trim_start_matches("panic: ");
-    about.contains(text.strip_prefix("killed ").unwrap_or(text))
+    /// Whether [`Story::about`] has this fault, or quotes this log message.
+    fn tells(&self, event: &ContextEvent) -> bool {
+        if event.level.is_some() {
+            return self.about.contains(event.text.trim_start_matches("panic: "));
+        }
+        let trigger = self.guarantees.trigger.as_ref();
+        trigger.is_some_and(|trigger| trigger.at == event.at && event.members.contains(&trigger.member))
+    }
 }
 
 fn describe(recorded: &Recorded<'_>, violation: &Violation<'_>, files: &MemberFiles) -> Context {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use checker::history::action_traits::{Role, Touches};
 use checker::history::words::{and, verb};
-use checker::history::{FaultAction, ProcessEventKind, Request, Response, StatusResponse};
+use checker::history::{FaultAction, ProcessEvent, ProcessEventKind, Request, Response, StatusResponse};
 use checker::run::Class;
 use scenarios::plan::{Act, Action};
 
@@ -37,7 +37,7 @@ pub(super) fn events(
     let restarts = focus
         .members
         .iter()
-        .flat_map(|member| restarts(recorded, member));
+        .flat_map(|member| restarts(recorded, member, focus, logs));
     let mut events = Vec::from_iter(
         steps
             .chain(restarts)
@@ -51,12 +51,6 @@ pub(super) fn events(
         *count += 1;
         if *count > REPETITIONS_MAX {
             event.relevance = Relevance::Routine;
-        }
-        if event.text == RESTARTED
-            && event.relevance != Relevance::Routine
-            && let Some(index) = restored_index(recorded, event, logs)
-        {
-            event.text += &format!(", with consistent index {index}");
         }
     }
     events
@@ -89,11 +83,11 @@ pub(super) fn holds(recorded: &Recorded<'_>, focus: &Focus<'_>) -> Vec<ContextEv
 /// The consistent index that a restarted process read from its database. etcd logs it since 3.6.
 fn restored_index<'a>(
     recorded: &Recorded<'_>,
-    restart: &ContextEvent,
+    restart: &ProcessEvent,
     logs: &'a [LogEntry],
 ) -> Option<&'a str> {
     let exits = recorded.run.processes().filter(|event| {
-        restart.members.contains(&event.member) && event.event != ProcessEventKind::Started
+        event.member == restart.member && event.event != ProcessEventKind::Started
     });
     let (earlier, later): (Vec<_>, Vec<_>) =
         exits.map(|exit| exit.at).partition(|at| *at <= restart.at);
@@ -102,7 +96,7 @@ fn restored_index<'a>(
         .iter()
         .take_while(|entry| entry.at < until);
     lifetime
-        .filter(|entry| restart.members.contains(&entry.member))
+        .filter(|entry| entry.member == restart.member)
         .find(|entry| entry.message == "restore consistentIndex")?
         .fields
         .strip_prefix("index=")
@@ -237,14 +231,26 @@ fn step_detail(recorded: &Recorded<'_>, span: &FaultSpan<'_>) -> String {
 }
 
 /// A member's restarts, and the exits that no step describes.
-fn restarts(recorded: &Recorded<'_>, member: &str) -> Vec<ContextEvent> {
+fn restarts(recorded: &Recorded<'_>, member: &str, focus: &Focus<'_>, logs: &[LogEntry]) -> Vec<ContextEvent> {
     let own = recorded
         .run
         .processes()
-        .filter(|event| event.member == member);
-    let events = own.skip(1).filter_map(|event| {
+        .filter(|event| event.member == member && event.at <= focus.end());
+    let own: Vec<_> = own.skip(1).collect();
+    let starts = own.iter().filter(|event| event.event == ProcessEventKind::Started);
+    let latest_starts: Vec<_> = starts.rev().take(REPETITIONS_MAX).map(|event| event.at).collect();
+    let events = own.iter().filter_map(|event| {
         let (text, relevance) = match event.event {
-            ProcessEventKind::Started => (RESTARTED.into(), Relevance::Distinctive),
+            ProcessEventKind::Started if !latest_starts.contains(&event.at) => {
+                (RESTARTED.into(), Relevance::Routine)
+            }
+            ProcessEventKind::Started => {
+                let mut text = RESTARTED.to_owned();
+                if let Some(index) = restored_index(recorded, event, logs) {
+                    text += &format!(", with consistent index {index}");
+                }
+                (text, Relevance::Distinctive)
+            }
             ProcessEventKind::Exited { code } => {
                 (format!("exited with code {code}"), Relevance::Ordinary)
             }
