@@ -193,10 +193,14 @@ impl Story {
     /// Whether [`Story::about`] has this fault, or quotes this log message.
     fn tells(&self, event: &ContextEvent) -> bool {
         if event.level.is_some() {
-            return self.about.contains(event.text.trim_start_matches("panic: "));
+            return self
+                .about
+                .contains(event.text.trim_start_matches("panic: "));
         }
         let trigger = self.guarantees.trigger.as_ref();
-        trigger.is_some_and(|trigger| trigger.at == event.at && event.members.contains(&trigger.member))
+        trigger.is_some_and(|trigger| {
+            trigger.at == event.at && event.members.contains(&trigger.member)
+        })
     }
 }
 

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use checker::history::action_traits::{Role, Touches};
 use checker::history::words::{and, verb};
-use checker::history::{FaultAction, ProcessEvent, ProcessEventKind, Request, Response, StatusResponse};
+use checker::history::{
+    FaultAction, ProcessEvent, ProcessEventKind, Request, Response, StatusResponse,
+};
 use checker::run::Class;
 use scenarios::plan::{Act, Action};
 
@@ -86,9 +88,10 @@ fn restored_index<'a>(
     restart: &ProcessEvent,
     logs: &'a [LogEntry],
 ) -> Option<&'a str> {
-    let exits = recorded.run.processes().filter(|event| {
-        event.member == restart.member && event.event != ProcessEventKind::Started
-    });
+    let exits = recorded
+        .run
+        .processes()
+        .filter(|event| event.member == restart.member && event.event != ProcessEventKind::Started);
     let (earlier, later): (Vec<_>, Vec<_>) =
         exits.map(|exit| exit.at).partition(|at| *at <= restart.at);
     let (from, until) = (*earlier.last()?, later.first().copied().unwrap_or(u64::MAX));
@@ -231,14 +234,25 @@ fn step_detail(recorded: &Recorded<'_>, span: &FaultSpan<'_>) -> String {
 }
 
 /// A member's restarts, and the exits that no step describes.
-fn restarts(recorded: &Recorded<'_>, member: &str, focus: &Focus<'_>, logs: &[LogEntry]) -> Vec<ContextEvent> {
+fn restarts(
+    recorded: &Recorded<'_>,
+    member: &str,
+    focus: &Focus<'_>,
+    logs: &[LogEntry],
+) -> Vec<ContextEvent> {
     let own = recorded
         .run
         .processes()
         .filter(|event| event.member == member && event.at <= focus.end());
     let own: Vec<_> = own.skip(1).collect();
-    let starts = own.iter().filter(|event| event.event == ProcessEventKind::Started);
-    let latest_starts: Vec<_> = starts.rev().take(REPETITIONS_MAX).map(|event| event.at).collect();
+    let starts = own
+        .iter()
+        .filter(|event| event.event == ProcessEventKind::Started);
+    let latest_starts: Vec<_> = starts
+        .rev()
+        .take(REPETITIONS_MAX)
+        .map(|event| event.at)
+        .collect();
     let events = own.iter().filter_map(|event| {
         let (text, relevance) = match event.event {
             ProcessEventKind::Started if !latest_starts.contains(&event.at) => {
