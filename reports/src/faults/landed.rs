@@ -8,6 +8,8 @@ use checker::history::action_traits::{ProcessChange, Role};
 use checker::history::words::{and, printable};
 use checker::history::{FaultAction, StepOutcome};
 
+use scenarios::plan::{Action, Shape};
+
 use super::{FaultSpan, HitEffect};
 use crate::clock::moment;
 
@@ -24,7 +26,15 @@ pub(crate) struct LandedFault<'s, 'a> {
 impl<'s, 'a> LandedFault<'s, 'a> {
     /// The members that it affected. Empty for a fault of the whole cluster.
     pub(crate) fn members(&self) -> &'a [String] {
+        if self.splits_cluster() {
+            return &[];
+        }
         self.hit.unwrap_or(self.step).targets
+    }
+
+    /// Whether it cuts links among other members than its target.
+    fn splits_cluster(&self) -> bool {
+        matches!(self.step.planned, Some(Action::Cut(cut)) if !matches!(cut.shape, Shape::Isolate | Shape::OneWay))
     }
 
     /// Whether it is reported as a crash, with its own line and mark.
@@ -67,7 +77,8 @@ impl<'s, 'a> LandedFault<'s, 'a> {
         }
         let what = match self.hit.and_then(|hit| hit.trigger.as_ref()) {
             Some(effect) => format!("{} at {at}", effect.phrase()),
-            None if self.step.outcome == StepOutcome::Interrupted => {
+            None if self.splits_cluster() => format!("was partitioned at {at}"),
+            None if self.step.outcome != StepOutcome::Done && !self.is_crash() => {
                 format!(
                     "was interrupted in a {} that began at {at}",
                     self.step.action
@@ -90,7 +101,7 @@ pub(crate) fn landed<'s, 'a>(spans: &'s [FaultSpan<'a>]) -> Vec<LandedFault<'s, 
     let mut faults: Vec<LandedFault<'s, 'a>> = Vec::new();
     // By the index in the plan: the step that armed a fault, and the fault's place in `faults` once it has been hit.
     let mut armed: BTreeMap<usize, (&FaultSpan<'a>, Option<usize>)> = BTreeMap::new();
-    for span in spans {
+    for (index, span) in spans.iter().enumerate() {
         if span.has_role(Role::ArmedFault) {
             armed.insert(span.step, (span, None));
         } else if span.kind() == Some(FaultAction::Hit) {
@@ -108,9 +119,10 @@ pub(crate) fn landed<'s, 'a>(spans: &'s [FaultSpan<'a>]) -> Vec<LandedFault<'s, 
             });
             faults[place].until = match span.hold() {
                 Some((_, longest)) => end_of_hold(spans, span, longest),
+                None if step.delays_repeatedly() => step.until.max(span.until),
                 None => span.until,
             };
-        } else if span.phrase().is_some() && has_taken_effect(span) {
+        } else if span.phrase().is_some() && has_taken_effect(span, &spans[index + 1..]) {
             faults.push(LandedFault {
                 step: span,
                 hit: None,
@@ -122,10 +134,15 @@ pub(crate) fn landed<'s, 'a>(spans: &'s [FaultSpan<'a>]) -> Vec<LandedFault<'s, 
     faults
 }
 
-fn has_taken_effect(span: &FaultSpan<'_>) -> bool {
-    // That step fails if a member does not start again, after all were killed.
-    let has_killed = span.kind() == Some(FaultAction::PowerCycle) && span.outcome.is_failure();
-    has_killed || span.outcome.is_as_planned() && span.outcome != StepOutcome::NoEffect
+fn has_taken_effect(span: &FaultSpan<'_>, later: &[FaultSpan<'_>]) -> bool {
+    if !span.outcome.is_failure() {
+        return span.outcome.is_as_planned() && span.outcome != StepOutcome::NoEffect;
+    }
+    // Earlier releases record an operation that a kill has interrupted as failed.
+    let mut meanwhile = later.iter().take_while(|other| other.from <= span.until);
+    // A power cycle fails if a member does not start again, after all were killed.
+    span.kind() == Some(FaultAction::PowerCycle)
+        || meanwhile.any(|other| other.stops_any_of(span.targets))
 }
 
 /// A hold ends after its time, or with its process. If a step ends it earlier, that has a hit record of its own.
@@ -133,13 +150,7 @@ fn end_of_hold(spans: &[FaultSpan<'_>], hit: &FaultSpan<'_>, longest: u64) -> u6
     let deadline = hit.from.saturating_add(longest);
     let later = &spans[spans.partition_point(|span| span.from <= hit.from)..];
     let mut meanwhile = later.iter().take_while(|span| span.from < deadline);
-    let stop = meanwhile.find(|span| {
-        span.traits.is_some_and(|traits| traits.stops_target())
-            && span
-                .targets
-                .iter()
-                .any(|target| hit.targets.contains(target))
-    });
+    let stop = meanwhile.find(|span| span.stops_any_of(hit.targets));
     stop.map_or(deadline, |span| span.from)
 }
 

@@ -6,10 +6,10 @@ mod landed;
 
 use std::collections::BTreeSet;
 
-use checker::history::action_traits::{Role, Traits};
+use checker::history::action_traits::{ProcessChange, Role, Traits};
 use checker::history::{FaultAction, HitKind, StepOutcome};
 use checker::run::RecordedStep;
-use scenarios::plan::{Act, Action, Arm, Plan};
+use scenarios::plan::{Act, Action, Arm, DelayThreads, Plan};
 
 pub(crate) use self::exposure::exposure;
 pub(crate) use self::hits::{HitEffect, describe_place};
@@ -92,19 +92,45 @@ impl<'a> FaultSpan<'a> {
         words.replace('_', " ").trim_end().to_owned()
     }
 
+    /// Whether the step keeps delaying threads from its first hit on. Only that hit has a span.
+    fn delays_repeatedly(&self) -> bool {
+        let spares_process = self
+            .traits
+            .is_some_and(|traits| traits.process == ProcessChange::Unchanged);
+        matches!(
+            self.kind(),
+            Some(FaultAction::Gofail | FaultAction::DelayThreads)
+        ) && spares_process
+    }
+
+    fn stops_any_of(&self, members: &[String]) -> bool {
+        self.traits.is_some_and(|traits| traits.stops_target())
+            && self.targets.iter().any(|target| members.contains(target))
+    }
+
     /// Whether this step ends the effect of an earlier one.
     fn ends(&self, earlier: &Self) -> bool {
         let (Some(kind), Some(traits)) = (self.kind(), earlier.traits) else {
             return false;
         };
-        if kind == FaultAction::Heal {
-            return true;
+        match earlier.planned {
+            Some(Action::DelayThreads(delays)) if delays.fault == DelayThreads::OF_COMPARISON => {
+                return false;
+            }
+            // A failpoint is set in one process.
+            Some(Action::Gofail { .. }) if self.stops_any_of(earlier.targets) => return true,
+            _ if kind == FaultAction::Heal => return true,
+            _ => {}
         }
         if !traits.ended_by().contains(&kind) || self.outcome == StepOutcome::Skipped {
             return false;
         }
         match (self.planned, earlier.planned) {
             (Some(Action::Disarm { fault }), Some(armed)) => fault_name(armed) == Some(fault),
+            (
+                Some(Action::Gofail { failpoint, .. }),
+                Some(Action::Gofail { failpoint: set, .. }),
+            ) if failpoint != set => false,
             // A strobe returns to the earlier offset.
             (Some(Action::Clock(clock)), _) if clock.strobe_ms > 0 => false,
             _ => {
@@ -190,8 +216,8 @@ pub(crate) fn required_stages(plan: &Plan) -> impl Iterator<Item = String> {
 fn effect_end(spans: &[FaultSpan<'_>], index: usize, healed: u64) -> u64 {
     let span = &spans[index];
     let own = span.ended.unwrap_or(healed).max(span.from);
-    // What an armed fault does is in the spans of its hits.
-    let lasts = span.phrase().is_some()
+    // What any other armed fault does is in the spans of its hits.
+    let lasts = (span.phrase().is_some() || span.delays_repeatedly())
         && span
             .traits
             .is_some_and(|traits| !traits.ended_by().is_empty());
@@ -260,6 +286,20 @@ mod tests {
                 assert_eq!(exposure_between(&spans, &[(30, 31)], 0).requests, 1);
             }
         }
+    }
+
+    #[test]
+    fn delays_last_from_their_first_hold_until_they_are_disarmed() {
+        let records = [
+            fault(0, 10, "delay_threads", FaultPhase::Begin),
+            fault(0, 11, "delay_threads", FaultPhase::End),
+            fault(0, 20, "hit", FaultPhase::End),
+            fault(1, 50, "disarm", FaultPhase::Begin),
+            fault(1, 51, "disarm", FaultPhase::End),
+        ];
+        let spans = spans(&records, 100);
+        let delays = &landed(&spans)[0];
+        assert_eq!((delays.from, delays.until), (20, 50));
     }
 
     #[test]

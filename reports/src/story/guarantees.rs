@@ -37,9 +37,9 @@ pub struct Guarantees {
     /// The number of members with which the cluster started. Only the terminal shows it.
     #[serde(skip)]
     pub(crate) members: Option<u32>,
-    /// For a pass, a phrase for each fault that landed, other than crashes. Only the terminal shows them.
+    /// For a pass, the faults that landed, other than crashes. Only the terminal shows them.
     #[serde(skip)]
-    pub(crate) landed: Vec<String>,
+    pub(crate) landed: Option<String>,
     /// The event that the first sentence of [`Story::about`] names. It precedes the proofs of the headline.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trigger: Option<Trigger>,

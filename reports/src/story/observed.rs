@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use checker::history::words::{and, count, verb};
-use checker::history::{EffectKind, Phase, ProcessEventKind, Request, Response};
+use checker::history::{EffectKind, FaultAction, Phase, ProcessEventKind, Request, Response};
 use checker::run::Op;
 
 use super::Story;
@@ -25,11 +25,33 @@ pub(super) fn of(recorded: &Recorded<'_>) -> Vec<String> {
     sentences
 }
 
-/// A phrase for each fault, such as `m1 was cut off at 0.95 s`. Crashes have their own lines.
-pub(super) fn landed_faults(recorded: &Recorded<'_>) -> Vec<String> {
-    let faults = landed(&recorded.faults);
-    let others = faults.iter().filter(|fault| !fault.is_crash());
-    others.flat_map(LandedFault::phrases).collect()
+/// Names the first faults, as in `m1 was cut off at 0.95 s`, and counts the others by kind. Crashes have their own lines.
+pub(super) fn landed_faults(recorded: &Recorded<'_>) -> Option<String> {
+    const NAMED_MAX: usize = 6;
+    let mut faults = landed(&recorded.faults);
+    faults.retain(|fault| !fault.is_crash() || is_power_loss_while_down(recorded, fault));
+    let (named, others) = faults.split_at(faults.len().min(NAMED_MAX));
+    let mut phrases: Vec<_> = named.iter().flat_map(LandedFault::phrases).collect();
+    let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+    for fault in others {
+        *counts.entry(fault.label()).or_default() += 1;
+    }
+    let kinds: Vec<_> = counts
+        .iter()
+        .map(|(kind, count)| format!("{kind} ×{count}"))
+        .collect();
+    if !kinds.is_empty() {
+        phrases.push(format!("and later {}", kinds.join(", ")));
+    }
+    (!phrases.is_empty()).then(|| phrases.join("; "))
+}
+
+fn is_power_loss_while_down(recorded: &Recorded<'_>, fault: &LandedFault<'_, '_>) -> bool {
+    let step = fault.step;
+    let period = step.from..=step.ended.unwrap_or(step.until);
+    let mut events = recorded.run.processes();
+    step.kind() == Some(FaultAction::PowerLoss)
+        && !events.any(|event| step.targets.contains(&event.member) && period.contains(&event.at))
 }
 
 /// Counts the terms in which Status showed a new leader. `None` for a store without terms, and for a single member.
@@ -163,15 +185,11 @@ fn has_expired_while_renewed(ops: &[&Op<'_>]) -> bool {
 }
 
 impl Story {
-    /// Names the first faults of a run that passed, other than crashes.
+    /// Names the faults of a run that passed, other than crashes.
     pub(crate) fn faults_line(&self) -> Option<String> {
-        const NAMED_MAX: usize = 6;
-        let all = &self.guarantees.landed;
-        let named = all[..all.len().min(NAMED_MAX)].join("; ");
-        match all.len().saturating_sub(NAMED_MAX) {
-            _ if all.is_empty() || self.segments.is_some_and(|segments| segments > 1) => None,
-            0 => Some(named),
-            more => Some(format!("{named}; and {more} more")),
+        match self.segments {
+            Some(2..) => None,
+            _ => self.guarantees.landed.clone(),
         }
     }
 

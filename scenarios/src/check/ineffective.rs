@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use checker::history::action_traits::{ProcessChange, TargetState};
+use checker::history::action_traits::{Delivery, ProcessChange, TargetState};
 use failpoints::trace::Act;
 
 use crate::error::At;
@@ -25,6 +25,13 @@ pub(crate) fn check(plan: &Plan, flaw: &mut impl FnMut(At, String)) {
                 None => At::Step(index),
             };
             flaw(at, why);
+        }
+        if step.action.traits().delivery == Delivery::AnyVoter
+            && !step.background
+            && simulation.is(&Target::All, |fact| fact.down)
+        {
+            let why = "every member is down at this step; restart them first";
+            flaw(At::Step(index), why.into());
         }
         if let Some(via) = step
             .via
@@ -136,9 +143,6 @@ impl<'p> Simulation<'p> {
             Action::Pause { .. } if is(|fact| fact.paused) => reject("is already paused"),
             Action::Resume { .. } if is(|fact| fact.paused.map(|paused| !paused)) => {
                 reject("is not paused at this step")
-            }
-            Action::MemberRemove { .. } if *target == Target::All => {
-                Err("a cluster cannot remove all its members; use \"all but NAME\"".into())
             }
             Action::MemberPromote { .. } if is(|fact| fact.learner.map(|learner| !learner)) => {
                 reject("is already a voter")
@@ -354,6 +358,11 @@ mod tests {
             ("kill m2; defragment m2", "m2 is down at this step"),
             ("kill m2; snapshot m2", "m2 is down at this step"),
             ("kill m2; inspect m2", "m2 is down at this step"),
+            (
+                "kill m2; request m2, send = [\"get\"]",
+                "m2 is down at this step",
+            ),
+            ("kill all; compact", "every member is down at this step"),
             ("flip_bit m2", "m2 is running at this step"),
             ("pause m1; pause m1", "m1 is already paused"),
             ("kill m3; pause m3; restart m3", "m3 is down at this step"),

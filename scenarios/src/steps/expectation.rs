@@ -108,6 +108,10 @@ pub struct RequestStep {
 }
 
 impl RequestStep {
+    pub(super) fn needs_success_at_once(&self) -> bool {
+        self.rejected.is_none() && self.no_success_ms.is_none() && self.within_ms == 0
+    }
+
     pub(super) fn read(f: &mut Fields<'_, '_>) -> Self {
         let target = f.target();
         let call = CustomCall::read(f);

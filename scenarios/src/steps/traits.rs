@@ -25,6 +25,9 @@ impl Action {
                     traits.process = ProcessChange::Unchanged;
                 }
             }
+            Self::Request(request) if request.needs_success_at_once() => {
+                traits.target = TargetState::Serving;
+            }
             Self::Clock(clock) if clock.strobe_ms > 0 => traits.lasts = Lasts::OwnStep,
             Self::Clock(clock) if clock.offset_ms == 0 => reset(&mut traits),
             _ if self.link_clients() == Some(Clients::Only) => traits.control = Control::Nothing,

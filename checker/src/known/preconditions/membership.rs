@@ -6,7 +6,7 @@ use super::effects::{describe, of_kind};
 use super::{Trigger, is_concerned, is_faulty};
 use crate::history::words::moment;
 use crate::history::{
-    ClusterRequest, EffectKind, FaultAction, ProcessEvent, ProcessEventKind, Request,
+    ClusterRequest, EffectKind, FaultAction, ProcessEvent, ProcessEventKind, Request, StepOutcome,
 };
 use crate::known::members;
 use crate::run::{Class, Op, Run};
@@ -52,7 +52,7 @@ pub(super) fn reused_address(run: &Run<'_>, finding: &Finding, since: u64) -> Op
         match step.kind() {
             // Of a step in an earlier segment, only the start is known.
             Some(FaultAction::ReuseAddress) => {
-                is_reused = step.began.is_some() && !step.outcome.is_failure();
+                is_reused = step.outcome != StepOutcome::Skipped && !step.outcome.is_failure();
             }
             Some(FaultAction::MemberAdd) if std::mem::take(&mut is_reused) => {
                 successors.extend(step.targets.iter().map(String::as_str));

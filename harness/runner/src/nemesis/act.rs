@@ -182,7 +182,7 @@ impl Nemesis {
 
 impl Nemesis {
     /// Filters the targets of a kill to those that are running. Returns all targets if none is running.
-    async fn running(&self, targets: &[String]) -> Vec<String> {
+    pub(super) async fn running(&self, targets: &[String]) -> Vec<String> {
         let mut running = Vec::new();
         for target in targets {
             if self.admin.cluster().is_running(target).await {

@@ -43,6 +43,11 @@ impl StepNotes {
         self.result().outcome = StepOutcome::Interrupted;
     }
 
+    /// The cluster was already as the step wants it, so the step is not a fault.
+    pub(super) fn note_no_effect(&self) {
+        self.result().outcome = StepOutcome::NoEffect;
+    }
+
     pub(super) fn note_links(&self, links: &BTreeSet<Link>) {
         let ends = |link: &Link| link.from.clone().zip(link.to.clone());
         self.result().links = links.iter().filter_map(ends).collect();

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use checker::history::action_traits::{Delivery, Selects, TargetState, Touches};
+use checker::history::action_traits::{Delivery, Role, Selects, TargetState, Touches};
 use scenarios::plan::{Action, Step, Target};
 use tokio::time::sleep;
 
@@ -129,7 +129,13 @@ impl Nemesis {
         if let Some(targets) = step.targets.get() {
             return Ok(targets);
         }
+        let traits = step.action.traits();
+        let is_request_to_each = traits.delivery == Delivery::EachTarget
+            || traits.role == Role::Expectation && traits.target == TargetState::Serving;
         let targets = match (&step.action, step.action.target()) {
+            (_, Some(target)) if is_request_to_each && step.origin != Origin::Background => {
+                self.running(&self.resolve(target).await?).await
+            }
             (_, Some(target)) => self.resolve(target).await?,
             (Action::MemberAdd { name, .. }, None) => vec![name.clone()],
             (_, None) => Vec::new(),

@@ -71,6 +71,9 @@ impl Nemesis {
         for round in 0.. {
             let leader = self.admin.leader(STEP_LIMIT).await?;
             if leader == to {
+                if round == 0 {
+                    self.step_notes.note_no_effect();
+                }
                 return Ok(format!("{to} leads"));
             }
             let before = self.admin.status(Purpose::Watchdog, 0, &leader).await?;

@@ -82,12 +82,13 @@ impl Nemesis {
                     .take(voters.len())
                     .filter(|voter| **voter != leader)
                     .collect();
+                let (_, down) = self.admin.cluster().broken().await;
                 let mut bound = self.bound.lock().await;
                 let mut chosen = self.chosen.lock().await;
-                // Prefer a follower that no earlier step has chosen, since it may have a fault or be needed undisturbed.
+                // Prefer a running follower that no earlier step has chosen, since it may have a fault or be needed undisturbed.
                 let follower = others.iter().min_by_key(|voter| {
                     let is_named = bound.values().any(|named| named == **voter);
-                    (chosen.contains(**voter), is_named)
+                    (down.contains(**voter), chosen.contains(**voter), is_named)
                 });
                 let follower = (*follower.unwrap_or(&&leader)).clone();
                 chosen.insert(follower.clone());

@@ -229,7 +229,8 @@ fn steps_from_tour(action: &str) -> String {
             _ => steps += &format!(", {field} = {value}"),
         }
     }
-    if let Some(undo) = about(action).unwrap().until {
+    // An action that undoes itself needs other values for that.
+    if let Some(undo) = about(action).unwrap().until.filter(|undo| *undo != action) {
         steps += &format!("\ndo = '{undo}', after = '200 ms', target = 'm1'");
     }
     steps
