@@ -3,7 +3,7 @@
 use serde::Deserialize;
 
 use crate::bugs::{self, Bug};
-use crate::plan::{Action, Event, Plan, Step, StorePin};
+use crate::plan::{Act, Action, Event, Plan, Step, StorePin};
 use crate::stores::Feature;
 
 /// The environment variable that enables etcd's own assertions.
@@ -68,15 +68,35 @@ impl Plan {
 
     /// Enables etcd's own assertions, unless the plan already sets `ETCD_VERIFY`. The plan's stores must already be
     /// resolved to versions.
+    ///
+    /// With `all`, etcd takes the backend's lock after each apply, which hides races. So a plan that holds threads gets only
+    /// `lock`, which takes none, and so does every other seed of the remaining plans.
     pub fn enable_assertions(&mut self) {
         let prefix = format!("{VERIFY}=");
         let mut variables = self.cluster.env.iter();
         if variables.any(|variable| variable.starts_with(&prefix)) {
             return;
         }
-        let restricted = self.may_send_snapshots() && self.avoid(Trigger::AssertWithSnapshot);
+        let restricted = self.holds_threads()
+            || self.has_odd_turn()
+            || self.may_send_snapshots() && self.avoid(Trigger::AssertWithSnapshot);
         let checks = if restricted { "lock" } else { "all" };
         self.cluster.env.push(format!("{prefix}{checks}"));
+    }
+
+    fn holds_threads(&self) -> bool {
+        let holds = |step: &Step| match &step.action {
+            Action::Arm(arm) => matches!(arm.act, Act::Hold { .. }),
+            Action::Gofail { terms, .. } => terms.contains("sleep"),
+            action => matches!(action, Action::DelayThreads(_)),
+        };
+        self.cluster.brief_holds || self.steps.iter().any(holds)
+    }
+
+    /// Alternates with the seed. The scenarios of a suite share their seeds, so the name decides which seeds are odd.
+    fn has_odd_turn(&self) -> bool {
+        let seed: u64 = self.seed.parse().unwrap_or_default();
+        (failpoints::fnv1a(self.scenario.as_bytes()) ^ seed) % 2 == 1
     }
 
     /// The triggers that the run avoids, each with its bug: `keys-only reads of … (etcd #1)`.
@@ -193,20 +213,41 @@ mod tests {
         assert_eq!((digits("k/"), digits("other/")), (Some(0), None));
     }
 
+    /// The assertions of the seeds 1 and 2, in order of their names.
+    fn assertions(scenario: &Scenario, version: &str) -> [String; 2] {
+        let mut values = [1, 2].map(|seed| {
+            let mut plan = plan(scenario, seed, &Overrides::default()).unwrap();
+            plan.store.version = version.into();
+            plan.enable_assertions();
+            let mut variables = plan.cluster.env.iter();
+            let value = variables.find_map(|variable| variable.strip_prefix("ETCD_VERIFY="));
+            value.unwrap().to_owned()
+        });
+        values.sort();
+        values
+    }
+
     #[test]
     fn assertions_are_enabled_unless_the_scenario_decides() {
-        let env = |scenario: Scenario, version| {
-            let mut plan = pinned(&scenario, version);
-            plan.enable_assertions();
-            plan.cluster.env
-        };
-        assert_eq!(env(own(""), "3.7.4"), ["ETCD_VERIFY=all"]);
+        assert_eq!(assertions(&own(""), "3.7.4"), ["all", "lock"]);
         let off = own("[cluster]\nenv = [\"ETCD_VERIFY=\"]");
-        assert_eq!(env(off, "3.7.4"), ["ETCD_VERIFY="]);
+        assert_eq!(assertions(&off, "3.7.4"), ["", ""]);
         // 3.6 and 3.7 have an assertion that can fail on a correct snapshot.
-        let learner = || find("learner").unwrap();
-        assert_eq!(env(learner(), "3.7.4"), ["ETCD_VERIFY=lock"]);
-        assert_eq!(env(learner(), "3.8.0-alpha.0"), ["ETCD_VERIFY=all"]);
+        let learner = find("learner").unwrap();
+        assert_eq!(assertions(&learner, "3.7.4"), ["lock", "lock"]);
+        assert_eq!(assertions(&learner, "3.8.0-alpha.0"), ["all", "lock"]);
+    }
+
+    #[test]
+    fn a_plan_that_holds_threads_gets_no_assertion_that_takes_a_lock() {
+        for fields in [
+            "do = 'arm', fault = 'f', stage = 'before-send-events', act = 'hold', for = '1 s'",
+            "do = 'gofail', failpoint = 'beforeCommit', terms = 'sleep(100)'",
+            "do = 'delay_threads', functions = ['mvcc.*']",
+        ] {
+            let scenario = own(&format!("step = [{{ target = 'm1', {fields} }}]"));
+            assert_eq!(assertions(&scenario, "3.8.0-alpha.0"), ["lock", "lock"]);
+        }
     }
 
     #[test]

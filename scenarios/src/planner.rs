@@ -7,6 +7,8 @@ use checker::verdict::Guarantee;
 use toml::de::DeTable;
 
 use crate::cluster::{AuthPlan, UserPlan};
+use crate::combination::Combination;
+use crate::compose::swarm::CHOICES;
 use crate::compose::{COMPOSED, is_from_earlier_release};
 use crate::draft::Draft;
 use crate::error::{At, Error, Flaw, Problem};
@@ -30,6 +32,13 @@ pub fn plan(scenario: &Scenario, seed: u64, overrides: &Overrides) -> Result<Pla
     if let Some(members) = overrides.members {
         cluster::members(members)
             .map_err(|message| Error::Plan(vec![format!("--members: {message}")]))?;
+    }
+    // The runner applies the choices, since they depend on the store.
+    if overrides.set.iter().any(|(path, _)| path == CHOICES) && Combination::of(scenario).is_some()
+    {
+        let mut others = overrides.clone();
+        others.set.retain(|(path, _)| path != CHOICES);
+        return plan(scenario, seed, &others);
     }
     // A `--set` that does not fit the plan is tried as a field of the scenario.
     let mut edits = Vec::new();

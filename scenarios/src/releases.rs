@@ -32,6 +32,17 @@ impl Plan {
     /// next minor release instead if the store has no previous release, cannot be downgraded as the plan requires, or
     /// has a known bug that this scenario reproduces.
     pub fn bind_releases(&mut self, tested: &StorePin) -> Result<String, String> {
+        self.bind_releases_with(tested, &|_| false)
+    }
+
+    /// Like [`Self::bind_releases`], but a generated plan starts on the newest patch of the previous minor release if that
+    /// `is_available`. Its faults would find the bugs that older patches still have.
+    #[doc(hidden)]
+    pub fn bind_releases_with(
+        &mut self,
+        tested: &StorePin,
+        is_available: &dyn Fn(&str) -> bool,
+    ) -> Result<String, String> {
         let mut uses = |name: &str| self.step_stores().any(|store| store == name);
         let upgrades = uses(UNDER_TEST);
         if !upgrades && !uses(PREVIOUS) {
@@ -40,10 +51,10 @@ impl Plan {
         let Some(release) = tested.release() else {
             return Err("upgrades and downgrades need a release or build of etcd".into());
         };
-        let baseline = |minor: Option<u64>| {
-            let mut baselines = BASELINES.iter();
-            let found = baselines.find(|it| (it.major, Some(it.minor)) == (release.major, minor));
-            found.map(|baseline| format!("etcd@{baseline}"))
+        let patch_in = |patches: &[Version], minor: Option<u64>| {
+            let mut patches = patches.iter();
+            let found = patches.find(|it| (it.major, Some(it.minor)) == (release.major, minor));
+            found.map(|patch| format!("etcd@{patch}"))
         };
         let mut steps = self.steps.iter();
         let downgrades = steps.any(|step| matches!(step.action, Action::Downgrade { .. }));
@@ -51,8 +62,12 @@ impl Plan {
         let mut known = bugs::of_release(&release).into_iter();
         let has_bug = known.any(|(bug, _)| bug.lists_scenario(self));
         let starts_on_store = upgrades && (too_old || has_bug);
-        let previous = baseline(release.minor.checked_sub(1));
-        let (older, newer) = match (previous, baseline(release.minor.checked_add(1))) {
+        let previous_minor = release.minor.checked_sub(1);
+        let previous = patch_in(&bugs::NEWEST, previous_minor)
+            .filter(|newest| self.is_composed() && is_available(newest))
+            .or_else(|| patch_in(&BASELINES, previous_minor));
+        let next = patch_in(&BASELINES, release.minor.checked_add(1));
+        let (older, newer) = match (previous, next) {
             (_, Some(next)) if starts_on_store => (tested.spec.clone(), next),
             (Some(previous), _) => (previous, tested.spec.clone()),
             (None, Some(next)) if upgrades => (tested.spec.clone(), next),

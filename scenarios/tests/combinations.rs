@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use scenarios::combination::{Combination, Support, nemeses, workloads};
 use scenarios::plan::{Act, Action, Arm, Plan, Stage};
+use scenarios::swarm::Swarm;
 use scenarios::{Overrides, Scenario, find, plan};
 use testkit::{Extent, sweep};
 
@@ -73,6 +74,91 @@ fn every_combination_is_valid_and_ends_healed(extent: Extent) {
     }
 }
 sweep!(every_combination_is_valid_and_ends_healed);
+
+/// The plan of a run with these choices, or else with those of its seed.
+fn varied_plan(name: &str, seed: u64, members: u32, choices: Option<&str>) -> Plan {
+    let combination = combination(name);
+    let choices = match choices {
+        Some(list) => combination.parse_choices(list).unwrap(),
+        None => combination.sample_choices(seed),
+    };
+    let swarm = Swarm::new(seed, members, choices);
+    let failpoints = ["brandNew".to_owned()];
+    let scenario = combination.scenario_with(&support(&|_| true, &failpoints), &swarm);
+    let plan = scenario.and_then(|scenario| plan(&scenario, seed, &Overrides::default()));
+    plan.unwrap_or_else(|error| panic!("{name} with {}: {error}", swarm.names()))
+}
+
+fn actions(plan: &Plan) -> String {
+    let names: Vec<_> = plan.steps.iter().map(|step| step.action.name()).collect();
+    names.join(" ")
+}
+
+fn the_choices_of_every_seed_are_valid_and_end_with_a_restart(extent: Extent) {
+    for seed in 0..extent.count(2, 28) {
+        for (index, nemesis) in nemeses().iter().enumerate() {
+            let workload = &workloads()[(index + seed as usize) % workloads().len()];
+            let name = format!("{}-under-{}", nemesis.name, workload.name);
+            let actions = actions(&varied_plan(&name, seed, 3, None));
+            assert!(
+                actions.ends_with("power_cycle heal sleep sleep"),
+                "{name}: {actions}"
+            );
+        }
+    }
+}
+sweep!(the_choices_of_every_seed_are_valid_and_end_with_a_restart);
+
+#[test]
+fn auth_grants_and_revokes_a_permission_under_every_nemesis() {
+    let names = nemeses().iter().map(|nemesis| (nemesis.name, 3));
+    for (nemesis, members) in names.chain([("kill", 1), ("kill-and-pause", 5)]) {
+        let actions = actions(&varied_plan(
+            &format!("{nemesis}-under-auth"),
+            1,
+            members,
+            Some(""),
+        ));
+        let changes = ["grant_permission", "revoke_permission"];
+        assert!(
+            changes.iter().all(|change| actions.contains(change)),
+            "{nemesis}"
+        );
+    }
+}
+
+#[test]
+fn seeds_omit_requests_but_never_those_that_define_the_workload() {
+    let plans = (0..12).map(|seed| varied_plan("pause-under-leases", seed, 3, None));
+    let weights: Vec<_> = plans.map(|plan| plan.traffic.profile.weights).collect();
+    assert!(
+        weights
+            .iter()
+            .all(|it| it.put_lease > 0 && it.lease_revoke > 0)
+    );
+    let lists: BTreeSet<_> = weights.iter().map(|it| it.lease_list > 0).collect();
+    assert_eq!(lists.len(), 2);
+}
+
+#[test]
+fn a_second_fault_or_a_power_loss_hits_the_first_victim() {
+    for (nemesis, choice, expected) in [
+        (
+            "hold-storage",
+            "second:defragment",
+            "sleep defragment disarm",
+        ),
+        ("partition", "second:kill", "cut heal_network kill restart"),
+        (
+            "crash-commit",
+            "method:power-loss",
+            "arm sleep power_loss restart",
+        ),
+    ] {
+        let plan = varied_plan(&format!("{nemesis}-under-kv"), 1, 3, Some(choice));
+        assert!(actions(&plan).contains(expected), "{}", actions(&plan));
+    }
+}
 
 #[test]
 fn the_nemeses_crash_and_sleep_wherever_etcds_tests_do() {
@@ -191,7 +277,7 @@ fn only_the_unchanged_file_is_the_combination() {
     let text = find("pause-under-leases").unwrap().text;
     let of = |text: &str| Combination::of(&Scenario::parse("mine.toml", text).unwrap());
     assert!(of(&text).is_some());
-    assert!(of(&text.replace("keys = 6", "keys = 7")).is_none());
+    assert!(of(&text.replace("clients = 2", "clients = 7")).is_none());
 }
 
 #[test]

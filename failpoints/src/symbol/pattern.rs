@@ -98,12 +98,14 @@ impl<'a> Pattern<'a> {
     }
 
     pub(super) fn matches(&self, full: &str) -> bool {
-        // A binary has about 100,000 names, so parse only the few that have the end of the pattern's function name.
+        // A binary has about 100,000 names, so parse only the few that have the text between the pattern's wildcards.
         let is_candidate = |last: &&str| match self.name.derived {
             "" => full.ends_with(last),
             _ => full.contains(last),
         };
-        if !self.base.last().is_some_and(is_candidate) {
+        if !self.base.last().is_some_and(is_candidate)
+            || !self.base.iter().all(|piece| full.contains(piece))
+        {
             return false;
         }
         let name = Name::new(full);

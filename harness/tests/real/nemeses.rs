@@ -13,7 +13,8 @@ fn story_of(run: &Value) -> Value {
 /// The number of kills at armed faults in a run that passed, and the stages that it reached.
 fn run_to_stages(nemesis: &str, store: &str) -> (usize, Value) {
     let gauntlet = Gauntlet::new();
-    let (runs, code) = gauntlet.run(&["--nemesis", nemesis, "--store", store, "--seed", "2"]);
+    let flags = ["--store", store, "--seed", "2", "--set", "choices="];
+    let (runs, code) = gauntlet.run(&[&["--nemesis", nemesis], &flags[..]].concat());
     assert_eq!(code, 0, "{nemesis} on {store}");
     let guarantees = &story_of(&runs[0])["guarantees"];
     let crashes = guarantees["crashes"].as_array().unwrap();
@@ -30,6 +31,14 @@ fn flags_that_select_nothing_are_rejected() {
         ),
         ("run --workload leases", "--nemesis <NAMES>"),
         ("run steady --nemesis pause", "cannot be used with"),
+        (
+            "run --nemesis pause --set choices=idel",
+            "did you mean \"idle\"?",
+        ),
+        (
+            "run --nemesis pause --set choices=pace:sparse,pace:dense",
+            "exclude each other",
+        ),
         ("ci --nemesis pause", "add --suite explore"),
         ("list --nemesis pause --workload kv,auth", "one workload"),
     ] {
@@ -51,7 +60,7 @@ fn a_file_of_known_bugs_can_be_given_with_a_nemesis() {
 }
 
 #[test]
-fn a_printed_combination_has_the_steps_of_its_flags() {
+fn a_printed_combination_has_the_faults_of_its_flags() {
     let gauntlet = Gauntlet::new();
     let flags = ["--nemesis", "pause,defrag", "--workload", "leases"];
     let printed = gauntlet.call(&[&["list"], &flags[..]].concat()).stdout;
@@ -62,9 +71,27 @@ fn a_printed_combination_has_the_steps_of_its_flags() {
     let steps = |scenario: &[&str]| {
         let (plans, code) = gauntlet.run(&[scenario, &["--dry-run", "--seed", "3"]].concat());
         assert_eq!(code, 0);
-        plans[0]["steps"].clone()
+        let steps = plans[0]["steps"].as_array().unwrap().iter();
+        let mut actions: Vec<_> = steps
+            .map(|step| step["action"]["do"].as_str().unwrap().to_owned())
+            .collect();
+        actions.sort();
+        actions
     };
-    assert_eq!(steps(&["mine.toml"]), steps(&flags));
+    let plain = [&flags[..], &["--set", "choices=restart"]].concat();
+    assert_eq!(steps(&["mine.toml"]), steps(&plain));
+}
+
+#[test]
+fn a_method_that_the_store_rules_out_is_omitted_by_name() {
+    let line = "run --nemesis pause --set choices=idle,method:delays --dry-run";
+    let output = Gauntlet::new().call(&line.split(' ').collect::<Vec<_>>());
+    let plan = String::from_utf8_lossy(&output.stdout);
+    assert!(plan.contains("delayed threads ("), "{output:?}");
+    assert!(
+        plan.contains("clients_pause") && !plan.contains("do = \"delay_threads\""),
+        "{plan}"
+    );
 }
 
 #[test]

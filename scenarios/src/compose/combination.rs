@@ -1,8 +1,10 @@
 //! Scenarios that combine nemeses with a workload, as in Jepsen.
 //!
 //! A *nemesis* is a named group of rows in the table of faults, and a *workload* is a row of `workloads.toml`. A combination's
-//! name, such as `pause-and-defrag-under-leases`, determines its scenario file. The seed then samples that file like any other.
+//! name, such as `pause-and-defrag-under-leases`, determines a plain scenario file. Each run varies that file by the
+//! [choices](super::swarm) of its seed.
 
+use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
 use std::sync::LazyLock;
 
@@ -10,9 +12,10 @@ use serde::Deserialize;
 use toml::{Table, Value, toml};
 
 use super::episodes::{self, Episode, Length, Occurrence, Placement};
+use super::swarm::Swarm;
 use super::{COMPOSED, merge, schedule};
 use crate::names::suggest;
-use crate::plan::{STAGES, Stage};
+use crate::plan::{Operation, STAGES, Stage};
 use crate::{Error, Scenario};
 
 const BEFORE_WORKLOAD: &str = "-under-";
@@ -39,14 +42,25 @@ pub struct Workload {
     pub about: String,
     /// The fields that it adds to the scenario. With `tests`, a run that checks nothing is inconclusive.
     fields: Table,
-    /// Steps that take turns, one during each fault that leaves a quorum.
+    /// Steps that take turns, one with each fault.
     #[serde(default)]
-    pub(super) meanwhile: Vec<Table>,
+    meanwhile: Vec<Table>,
+    /// Steps that some runs have between two faults.
+    #[serde(default)]
+    pub(super) extra: Vec<Table>,
+    /// The operations that some runs send, and others omit. Every run sends the rest of `fields`.
+    pub(super) varied: Vec<Operation>,
+    /// Whether every run has only the watchers of its profile.
+    #[serde(default)]
+    pub(super) keeps_watchers: bool,
+    /// The parts of etcd that implement its feature. Some runs delay threads there.
+    delayed: Vec<String>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct WorkloadFile {
+    code: BTreeMap<String, Vec<String>>,
     common: Table,
     workload: Vec<Workload>,
 }
@@ -157,6 +171,12 @@ impl Nemesis {
 }
 
 impl Workload {
+    /// Patterns for the functions in which threads are delayed.
+    pub(super) fn delayed_functions(&self) -> Vec<&'static str> {
+        let parts = self.delayed.iter().flat_map(|part| &WORKLOADS.code[part]);
+        parts.map(String::as_str).collect()
+    }
+
     pub fn find(name: &str) -> Result<&'static Self, String> {
         let found = workloads().iter().find(|workload| workload.name == name);
         found.ok_or_else(|| {
@@ -205,7 +225,11 @@ impl Combination {
     /// Whether [`Self::with_upgrade`] is another combination, and can run on an older release without failpoints.
     pub fn allows_upgrade(&self) -> bool {
         let mut nemeses = self.nemeses.iter();
-        nemeses.all(|nemesis| !nemesis.is_upgrade() && !nemesis.depends_on_failpoints())
+        !self.has_upgrade() && nemeses.all(|nemesis| !nemesis.depends_on_failpoints())
+    }
+
+    pub(super) fn has_upgrade(&self) -> bool {
+        self.nemeses.iter().any(|nemesis| nemesis.is_upgrade())
     }
 
     /// The same faults, on members that run different releases.
@@ -247,7 +271,13 @@ impl Combination {
 
     /// The scenario without what the store lacks. Ask [`Self::why_unfit`] first.
     pub fn scenario_for(&self, support: &Support<'_>) -> Result<Scenario, Error> {
-        self.parse_text(&self.text_for(support))
+        self.parse_text(&self.text_for(support, None))
+    }
+
+    /// Like [`Self::scenario_for`], for one run.
+    #[doc(hidden)]
+    pub fn scenario_with(&self, support: &Support<'_>, swarm: &Swarm) -> Result<Scenario, Error> {
+        self.parse_text(&self.text_for(support, Some(swarm)))
     }
 
     fn parse_text(&self, text: &str) -> Result<Scenario, Error> {
@@ -255,30 +285,46 @@ impl Combination {
     }
 
     fn text(&self) -> String {
-        self.text_for(&Support {
+        let support = Support {
             has_stage: &|_| true,
             failpoints: &[EXAMPLE_FAILPOINT.to_owned()],
             has_tls: true,
             can_shrink: true,
             has_catch_up_flag: true,
-        })
+        };
+        self.text_for(&support, None)
     }
 
-    fn text_for(&self, support: &Support<'_>) -> String {
-        let occurrences = self.nemeses.iter();
-        let occurrences = occurrences.map(|nemesis| nemesis.occurrences(support));
-        let sizes = self.cluster_sizes();
-        let may_be_alone = sizes.contains(&1);
-        let meanwhile = if may_be_alone {
-            &[]
-        } else {
-            &self.workload.meanwhile[..]
-        };
-        let groups = schedule::arrange(occurrences.collect(), meanwhile);
+    fn steps(&self, support: &Support<'_>, swarm: Option<&Swarm>, members: u32) -> Vec<Vec<Table>> {
+        let nemeses = self.nemeses.iter();
+        let mut faults: Vec<_> = nemeses
+            .map(|nemesis| nemesis.occurrences(support))
+            .collect();
+        if let Some(swarm) = swarm {
+            faults.iter_mut().for_each(|own| swarm.vary_faults(own));
+        }
+        let mut groups = schedule::arrange(faults, &self.workload.meanwhile, members >= 3);
+        if let Some(swarm) = swarm {
+            swarm.add_steps(self, &mut groups);
+        }
+        if swarm.is_none_or(Swarm::restarts) {
+            groups.push(schedule::final_restart(swarm.is_some_and(Swarm::is_idle)));
+        }
+        groups.push(schedule::final_traffic());
+        groups
+    }
+
+    fn text_for(&self, support: &Support<'_>, swarm: Option<&Swarm>) -> String {
+        let sizes = swarm.map_or_else(|| self.cluster_sizes(), |swarm| vec![swarm.members]);
+        let smallest = sizes.iter().copied().fold(u32::MAX, u32::min);
+        let groups = self.steps(support, swarm, smallest);
 
         let mut fields = WORKLOADS.common.clone();
         merge(&mut fields, toml! { cluster = { members = sizes } });
         merge(&mut fields, self.workload.fields.clone());
+        if let Some(swarm) = swarm {
+            swarm.vary_fields(self, &mut fields);
+        }
         for episode in self.episodes() {
             merge(&mut fields, episode.fields.clone());
         }
@@ -300,25 +346,25 @@ impl Combination {
         text
     }
 
-    fn episodes(&self) -> impl Iterator<Item = &'static Episode> {
+    pub(super) fn episodes(&self) -> impl Iterator<Item = &'static Episode> {
         let nemeses = self.nemeses.iter();
         nemeses.flat_map(|nemesis| nemesis.episodes.iter().copied())
     }
 
     /// Whether faults are active on several members at once.
-    fn overlaps(&self) -> bool {
+    pub(super) fn overlaps(&self) -> bool {
         let nemeses = self.nemeses.iter();
         nemeses.filter(|nemesis| !nemesis.is_upgrade()).count() > 1
     }
 
     /// The numbers of members from which the seed chooses. Overlapping faults need five, to leave a quorum.
-    fn cluster_sizes(&self) -> Vec<i64> {
+    fn cluster_sizes(&self) -> Vec<u32> {
         if self.overlaps() {
             vec![5]
         } else if self.episodes().any(|episode| episode.members > 1) {
-            vec![3, 3, 3, 3, 3, 5]
+            vec![3, 3, 3, 3, 3, 3, 3, 5]
         } else {
-            vec![1, 3, 3, 3, 3, 5]
+            vec![1, 1, 3, 3, 3, 3, 3, 5]
         }
     }
 }

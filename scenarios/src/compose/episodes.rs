@@ -41,6 +41,8 @@ pub(super) struct Episode {
     pub(super) placement: Placement,
     /// The share of random scenarios that have it, if it is not the usual one for its placement.
     pub(super) probability: Option<f64>,
+    /// The share of a combination's runs in which it is aimed at the victims of other faults.
+    pub(super) as_second: Option<f64>,
     /// The fewest members that it needs.
     pub(super) members: usize,
     /// Whether the cluster may be unable to perform another episode meanwhile.
@@ -138,6 +140,10 @@ pub(super) struct Occurrence {
     /// The stages at which the fault is armed. Several take turns by seed.
     pub(super) stages: Vec<&'static Stage>,
     pub(super) failpoint: Option<String>,
+    /// Whether a member that is killed at a stage also loses its unsynced writes.
+    pub(super) loses_power: bool,
+    /// An episode that is aimed at the same victim.
+    pub(super) second: Option<&'static Episode>,
 }
 
 /// The rows of `faults.toml`, in order.
@@ -295,9 +301,17 @@ impl Episode {
     }
 
     pub(super) fn adds_member(&self) -> bool {
-        self.open
-            .iter()
-            .any(|step| step["do"].as_str() == Some("member_add"))
+        self.has_step("member_add")
+    }
+
+    /// Whether its victim keeps running, with one thread held.
+    pub(super) fn holds_thread(&self) -> bool {
+        self.has_stages() && self.act == StageAct::Hold
+    }
+
+    fn has_step(&self, action: &str) -> bool {
+        let mut steps = self.open.iter().chain(&self.close);
+        steps.any(|step| step["do"].as_str() == Some(action))
     }
 }
 
@@ -310,6 +324,8 @@ impl Occurrence {
             length,
             stages: episode.stages().collect(),
             failpoint: None,
+            loses_power: false,
+            second: None,
         }
     }
 
@@ -317,7 +333,15 @@ impl Occurrence {
     pub(super) fn steps(&self) -> [Vec<Table>; 2] {
         let victim = self.victim();
         let mut is_chosen = false;
-        [&self.episode.open, &self.episode.close].map(|steps| {
+        let mut close = self.episode.close.clone();
+        if self.loses_power && self.episode.kills_at_stages() {
+            let survival = vec!["synced-only", "torn", "subset"];
+            close.insert(
+                0,
+                toml! { do = "power_loss" target = "$target" survival = survival },
+            );
+        }
+        [&self.episode.open, &close].map(|steps| {
             let mut expanded = Vec::new();
             for step in steps {
                 let mut step = step.clone();
@@ -334,6 +358,23 @@ impl Occurrence {
             }
             expanded
         })
+    }
+
+    /// The steps of the second episode. If this one has no victim that stays in the cluster, they are aimed at the leader.
+    pub(super) fn second_steps(&self) -> Vec<Table> {
+        let Some(second) = self.second else {
+            return Vec::new();
+        };
+        let mut fields = self.episode.open.iter().flat_map(Table::values);
+        let has_victim = fields.any(|value| value.as_str() == Some("$target"));
+        let role = if has_victim && !self.episode.has_step("member_remove") {
+            self.victim()
+        } else {
+            "leader".into()
+        };
+        Self::new(second, role.into(), Length::Brief)
+            .steps()
+            .concat()
     }
 
     fn victim(&self) -> String {

@@ -14,6 +14,8 @@ pub mod combination;
 mod episodes;
 mod rows;
 mod schedule;
+#[doc(hidden)]
+pub mod swarm;
 #[cfg(test)]
 mod tests;
 
@@ -287,7 +289,8 @@ fn parse(fields: &str) -> Table {
     toml::from_str(fields).unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// Adds fields to a table. Arrays of flags, variables and watchers are extended, and other values replaced.
+/// Adds fields to a table. Arrays of flags, variables and watchers are extended, and other values replaced. So is a flag or
+/// variable of the same name.
 fn merge(table: &mut Table, fields: Table) {
     for (name, value) in fields {
         let is_list = ["flags", "env", "watchers"].contains(&name.as_str());
@@ -295,6 +298,7 @@ fn merge(table: &mut Table, fields: Table) {
             (Some(Value::Table(inner)), Value::Table(fields)) => merge(inner, fields),
             (Some(Value::Array(list)), Value::Array(mut more)) if is_list => {
                 more.retain(|element| !list.contains(element));
+                list.retain(|old| !more.iter().any(|new| has_same_name(old, new)));
                 list.extend(more);
             }
             (_, value) => {
@@ -302,6 +306,11 @@ fn merge(table: &mut Table, fields: Table) {
             }
         }
     }
+}
+
+fn has_same_name(first: &Value, second: &Value) -> bool {
+    let [first, second] = [first, second].map(|value| Some(value.as_str()?.split_once('=')?.0));
+    first.is_some() && first == second
 }
 
 fn validate(text: &str) -> Option<Scenario> {

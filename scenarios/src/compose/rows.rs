@@ -13,7 +13,15 @@ pub struct Row {
     pub name: String,
     /// The share of the scenarios that have it, unless the caller steers them.
     pub probability: f64,
+    /// The share of a combination's runs that have it, if the workload allows it.
+    pub(super) cell_probability: f64,
     pub(super) content: Content,
+}
+
+impl Row {
+    pub(super) fn adds_watchers(&self) -> bool {
+        self.name.starts_with("watchers:")
+    }
 }
 
 #[derive(Debug)]
@@ -47,81 +55,33 @@ const CLUSTER_FIELDS: &str = "
 /// Numbers of members, each with its probability. If several are chosen, the last applies.
 const CLUSTER_SIZES: [(u32, f64); 3] = [(2, 0.02), (5, 0.01), (3, 0.25)];
 
-/// Names, probabilities and fields. A later row overrides an earlier one.
-const SETTINGS: [(&str, f64, &str); 14] = [
-    (
-        "auth",
-        0.35,
-        "auth.users = { alice = ['k/'], bob = ['k/'] }\ntraffic.users = ['alice', 'root']",
-    ),
-    ("short-leases", 0.5, "traffic.lease_ttl = '1 s'"),
-    ("sparse-writes", 0.1, "traffic = { clients = 1, rate = 8 }"),
-    ("more-keys", 0.25, "traffic = { keys = 40, preload = 200 }"),
-    (
-        "frequent-commits",
-        0.6,
-        "cluster.flags = ['--backend-batch-interval=10ms']",
-    ),
-    (
-        "unbatched-commits",
-        0.1,
-        "cluster.flags = ['--backend-batch-limit=1']",
-    ),
-    (
-        "slow-compaction",
-        0.3,
-        "cluster.flags = ['--compaction-batch-limit=5']",
-    ),
-    (
-        "frequent-snapshots",
-        0.6,
-        "cluster = { snapshot_count = 25, shrink = true, flags = ['--snapshot-catchup-entries=30'] }",
-    ),
-    (
-        "small-wal-files",
-        0.15,
-        "cluster = { shrink = true, flags = ['--max-wals=1', '--max-snapshots=3'] }\ntraffic.value_bytes = 1000",
-    ),
+/// Names, probabilities in hunts and in combinations, and fields. A later row overrides an earlier one.
+#[rustfmt::skip]
+const SETTINGS: [(&str, f64, f64, &str); 13] = [
+    ("auth",               0.35, 0.0,  "auth.users = { alice = ['k/'], bob = ['k/'] }\ntraffic.users = ['alice', 'root']"),
+    ("short-leases",       0.5,  0.3,  "traffic.lease_ttl = '1 s'"),
+    ("sparse-writes",      0.1,  0.0,  "traffic = { clients = 1, rate = 8 }"),
+    ("more-keys",          0.25, 0.25, "traffic = { keys = 40, preload = 200 }"),
+    ("frequent-commits",   0.6,  0.35, "cluster.flags = ['--backend-batch-interval=10ms']"),
+    ("unbatched-commits",  0.1,  0.05, "cluster.flags = ['--backend-batch-limit=1']"),
+    ("slow-compaction",    0.3,  0.3,  "cluster.flags = ['--compaction-batch-limit=5']"),
+    ("frequent-snapshots", 0.6,  0.0,  "cluster = { snapshot_count = 25, shrink = true, flags = ['--snapshot-catchup-entries=30'] }"),
+    ("small-wal-files",    0.15, 0.2,  "cluster = { shrink = true, flags = ['--max-wals=1', '--max-snapshots=3'] }\ntraffic.value_bytes = 1000"),
     // Otherwise etcd adds no member until all others have been connected for five seconds.
-    (
-        "prompt-joins",
-        0.9,
-        "cluster.flags = ['--strict-reconfig-check=false']",
-    ),
-    // Assertions take locks and time, which can hide a race.
-    ("no-assertions", 0.6, "cluster.env = ['ETCD_VERIFY=']"),
-    ("one-processor", 0.05, "cluster.env = ['GOMAXPROCS=1']"),
-    ("simulated-disk", 0.05, "cluster.disk = 'ordered'"),
-    ("tls", 0.05, "cluster.tls = true"),
+    ("prompt-joins",       0.9,  0.0,  "cluster.flags = ['--strict-reconfig-check=false']"),
+    ("one-processor",      0.05, 0.0,  "cluster.env = ['GOMAXPROCS=1']"),
+    ("simulated-disk",     0.05, 0.0,  "cluster.disk = 'ordered'"),
+    ("tls",                0.05, 0.0,  "cluster.tls = true"),
 ];
 
-const WATCHERS: [(&str, f64, &str); 6] = [
-    (
-        "short",
-        0.3,
-        "each = 2, lives = '10..60 ms', together = '1..3'",
-    ),
-    (
-        "progress",
-        0.3,
-        "lives = '30..300 ms', progress = '2..10 ms', together = '1..3'",
-    ),
-    (
-        "crowded",
-        0.1,
-        "of = 'all', start = 'now', together = '16..64'",
-    ),
-    (
-        "slow",
-        0.15,
-        "of = 'all', slow = '1 s', pause = '20..100 ms'",
-    ),
-    (
-        "compacted",
-        0.15,
-        "start = 'compacted', lives = '30..200 ms'",
-    ),
-    ("listed", 0.15, "start = 'listed', lives = '100..400 ms'"),
+#[rustfmt::skip]
+const WATCHERS: [(&str, f64, f64, &str); 6] = [
+    ("short",     0.3,  0.1,  "each = 2, lives = '10..60 ms', together = '1..3'"),
+    ("progress",  0.3,  0.1,  "lives = '30..300 ms', progress = '2..10 ms', together = '1..3'"),
+    ("crowded",   0.1,  0.0,  "of = 'all', start = 'now', together = '16..64'"),
+    ("slow",      0.15, 0.1,  "of = 'all', slow = '1 s', pause = '20..100 ms'"),
+    ("compacted", 0.15, 0.1,  "start = 'compacted', lives = '30..200 ms'"),
+    ("listed",    0.15, 0.1,  "start = 'listed', lives = '100..400 ms'"),
 ];
 
 /// These operations exist to reproduce bugs that the newest release has, and those bugs would hide others.
@@ -140,24 +100,32 @@ pub fn rows() -> &'static [Row] {
         let sizes = CLUSTER_SIZES.iter().map(|(members, probability)| Row {
             name: format!("members:{members}"),
             probability: *probability,
+            cell_probability: 0.0,
             content: Content::Fields(format!("cluster.members = {members}{CLUSTER_FIELDS}")),
         });
-        let settings = SETTINGS.iter().map(|(name, probability, fields)| Row {
-            name: format!("setting:{name}"),
-            probability: *probability,
-            content: Content::Fields((*fields).to_owned()),
-        });
-        let watchers = WATCHERS.iter().map(|(name, probability, fields)| Row {
-            name: format!("watchers:{name}"),
-            probability: *probability,
-            content: Content::Fields(format!("traffic.watchers = [{{ {fields} }}]")),
-        });
+        let settings = SETTINGS
+            .iter()
+            .map(|(name, probability, in_cells, fields)| Row {
+                name: format!("setting:{name}"),
+                probability: *probability,
+                cell_probability: *in_cells,
+                content: Content::Fields((*fields).to_owned()),
+            });
+        let watchers = WATCHERS
+            .iter()
+            .map(|(name, probability, in_cells, fields)| Row {
+                name: format!("watchers:{name}"),
+                probability: *probability,
+                cell_probability: *in_cells,
+                content: Content::Fields(format!("traffic.watchers = [{{ {fields} }}]")),
+            });
         let operations = Operation::ALL
             .iter()
             .filter(|operation| !TRIGGERS_OF_OPEN_BUGS.contains(operation));
         let operations = operations.map(|operation| Row {
             name: format!("operation:{}", operation.name()),
             probability: CHEAP_ROW_PROBABILITY,
+            cell_probability: CHEAP_ROW_PROBABILITY,
             content: Content::Operation(*operation),
         });
         // The others depend on the store.
@@ -170,6 +138,7 @@ pub fn rows() -> &'static [Row] {
                 Placement::Once if !episode.has_stages() => 0.05,
                 Placement::Once | Placement::Last | Placement::Around => 0.01,
             }),
+            cell_probability: 0.0,
             content: Content::Episode(episode),
         });
         sizes

@@ -9,14 +9,30 @@ use toml::{Table, Value, toml};
 
 use super::episodes::{Episode, Occurrence, Placement};
 
-/// Arranges the faults of each nemesis in groups of steps. `meanwhile` are the workload's steps.
-pub(super) fn arrange(by_nemesis: Vec<Vec<Occurrence>>, meanwhile: &[Table]) -> Vec<Vec<Table>> {
+/// Arranges the faults of each nemesis in groups of steps.
+///
+/// The workload's steps in `meanwhile` take turns. Each runs during a fault if that leaves a quorum, and otherwise just before it.
+pub(super) fn arrange(
+    by_nemesis: Vec<Vec<Occurrence>>,
+    meanwhile: &[Table],
+    has_spare_member: bool,
+) -> Vec<Vec<Table>> {
     let is_around = |faults: &Vec<Occurrence>| faults[0].episode.placement == Placement::Around;
     let (around, others): (Vec<_>, Vec<_>) = by_nemesis.into_iter().partition(is_around);
-    let mut groups = match &others[..] {
-        [faults] => in_sequence(faults, meanwhile),
-        _ => in_pairs(&others),
+    let mut turns = meanwhile.iter().cycle().cloned();
+    let mut groups: Vec<Vec<Table>> = match &others[..] {
+        [faults] => {
+            let group = |fault| alone(fault, turns.next(), has_spare_member);
+            faults.iter().map(group).collect()
+        }
+        _ => {
+            let group = |pair| turns.next().into_iter().chain(pair).collect();
+            in_pairs(&others).into_iter().map(group).collect()
+        }
     };
+    if groups.len() < meanwhile.len() {
+        groups.push(meanwhile[groups.len()..].to_vec());
+    }
     for group in &mut groups {
         group.insert(0, wait_for_traffic());
         group.push(toml! { do = "heal" });
@@ -27,30 +43,67 @@ pub(super) fn arrange(by_nemesis: Vec<Vec<Occurrence>>, meanwhile: &[Table]) -> 
         groups.insert(0, open);
         groups.push(close);
     }
-    // The state after the last fault must meet some traffic too.
-    groups.push(vec![
-        wait_for_traffic(),
-        toml! { do = "sleep" after = "700 ms" },
-    ]);
     groups
 }
 
+/// The steps that make all members start from their files. The `heal` before that compares what they have in memory.
+pub(super) fn final_restart(is_idle: bool) -> Vec<Table> {
+    let mut steps = vec![wait_for_traffic(), toml! { do = "heal" after = "300 ms" }];
+    if is_idle {
+        steps.push(toml! { do = "clients_pause" });
+    }
+    steps.push(toml! { do = "power_cycle" after = "0..300 ms" });
+    steps.push(toml! { do = "heal" });
+    steps
+}
+
+/// The state after the last fault must meet some traffic too.
+pub(super) fn final_traffic() -> Vec<Table> {
+    vec![wait_for_traffic(), toml! { do = "sleep" after = "400 ms" }]
+}
+
 /// Waits until clients write, which also shows that there is a leader.
-fn wait_for_traffic() -> Table {
+pub(super) fn wait_for_traffic() -> Table {
     toml! { do = "sleep" when = { writes = 5, within = "15 s" } after = "50..250 ms" }
 }
 
-fn in_sequence(faults: &[Occurrence], meanwhile: &[Table]) -> Vec<Vec<Table>> {
-    let mut meanwhile = meanwhile.iter().cycle();
-    let group = |fault: &Occurrence| {
-        let [mut steps, close] = fault.steps();
-        if fault.episode.lasts() && !fault.episode.adds_member() && !may_hit_all(fault) {
-            steps.extend(meanwhile.next().cloned());
+/// The steps of a fault that no other nemesis overlaps.
+///
+/// A second episode runs as early as the victim can take it: during a hold or an operation, or else as the victim recovers.
+fn alone(fault: &Occurrence, meanwhile: Option<Table>, has_spare_member: bool) -> Vec<Table> {
+    let episode = fault.episode;
+    let [mut steps, mut close] = fault.steps();
+    let mut second = fault.second_steps();
+    if episode.lasts() && has_spare_member && !episode.adds_member() && !may_hit_all(fault) {
+        steps.extend(meanwhile);
+    } else {
+        steps.splice(..0, meanwhile);
+    }
+    let is_operation = fault.second.is_some_and(|second| !second.lasts());
+    let index = if episode.holds_thread() {
+        // The operation may wait for the held thread.
+        if is_operation {
+            run_last_in_background(&mut second);
         }
-        steps.extend(close);
-        steps
+        0
+    } else if episode.lasts() {
+        let is_restart = |step: &Table| step["do"].as_str() == Some("restart");
+        close.iter().position(is_restart).unwrap_or(0) + 1
+    } else {
+        if let Some(first) = second.first_mut() {
+            first.insert("after".into(), "0..10 ms".into());
+            run_last_in_background(&mut steps);
+        }
+        0
     };
-    faults.iter().map(group).collect()
+    close.splice(index..index, second);
+    [steps, close].concat()
+}
+
+fn run_last_in_background(steps: &mut [Table]) {
+    if let Some(step) = steps.last_mut() {
+        step.insert("background".into(), true.into());
+    }
 }
 
 fn may_hit_all(fault: &Occurrence) -> bool {
@@ -112,8 +165,8 @@ fn overlap(outer: &Occurrence, inner: &Occurrence) -> Vec<Table> {
         outer.role = "leader".into();
     }
     let [mut steps, mut close] = outer.steps();
-    if let (false, Some(operation)) = (outer.episode.lasts(), steps.last_mut()) {
-        operation.insert("background".into(), true.into());
+    if !outer.episode.lasts() {
+        run_last_in_background(&mut steps);
     }
     // The outer fault may have hit the leader. A follower is never the same member, and does not wait for an election.
     let mut inner = inner.clone();

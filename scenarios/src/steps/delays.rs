@@ -39,7 +39,7 @@ pub struct DelayThreads {
 }
 
 impl DelayThreads {
-    /// The [`fault`](Self::fault) of the step that a comparison adds to a scenario.
+    /// The [`fault`](Self::fault) of the step that a comparison or a combination adds to a scenario. It lasts as long as the traffic.
     #[doc(hidden)]
     pub const OF_COMPARISON: &str = "aimed delays";
 

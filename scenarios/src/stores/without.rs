@@ -140,6 +140,11 @@ impl Without {
         needs.iter().copied().find(|feature| self.lacks(*feature))
     }
 
+    #[doc(hidden)]
+    pub fn allows(&self, operation: Operation) -> bool {
+        self.missing_for(operation).is_none()
+    }
+
     /// A feature that an operation needs and the store lacks. On a store whose leases are only per-key TTLs, Kubernetes
     /// events are the only lease operation that counts as supported.
     fn missing_for(&self, operation: Operation) -> Option<Feature> {

@@ -8,7 +8,9 @@ use reports::test_result::TestRecord;
 use runner::campaign::{Cell, PreparedRun, create_output_dir, resolve};
 use runner::judging::{TEST_SCENARIO, TEST_TITLE};
 use runner::system::usage::usage;
+use scenarios::combination::Combination;
 use scenarios::plan::{Network, StoreKind};
+use scenarios::swarm::CHOICES;
 
 use crate::passwords;
 
@@ -54,6 +56,10 @@ impl TestOptions {
         let out = create_output_dir(&self.out)?;
         let mut cell = Cell::new(&scenario, &subject, self.seed, &out);
         cell.overrides.time_ms = Some(u64::try_from(self.time.as_millis())?);
+        // The user has asked for the nemesis alone.
+        if Combination::of(&scenario).is_some() {
+            cell.overrides.set.push((CHOICES.into(), String::new()));
+        }
         let mut prepared = cell.prepare()?;
         if !prepared.missing.is_empty() {
             let missing = prepared.missing.join("; ");

@@ -1,15 +1,22 @@
 //! Fits a combination of nemeses and a workload to a store, and varies it in a suite.
 
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+
 use install::Spelling;
 use scenarios::Scenario;
 use scenarios::combination::{CATCH_UP_FLAG, Combination, Support, workloads};
 use scenarios::plan::{Stage, StoreKind};
 use scenarios::stores::Feature;
 use scenarios::stream::Stream;
+use scenarios::swarm::{CHOICES, Choice, Swarm};
 
 use super::{Cell, PreparedRun};
 use crate::cluster::{can_arm_stage, failpoints_of};
+use crate::subject;
 use crate::system::capability::Capability;
+use crate::system::console::errln;
+use crate::system::usage::usage;
 
 /// One in this many runs of a varied combination has members of two releases.
 const MIXED_ONE_IN: u64 = 8;
@@ -48,24 +55,105 @@ impl Cell<'_> {
                 .all(|flags| !matches!(flags.spell(CATCH_UP_FLAG), Spelling::TooNew)),
         };
         let members = whole.plan.cluster.members;
-        let fitted = match combination.why_unfit(&support, members) {
-            Some(why) => {
-                whole.missing = vec![why];
-                return Ok(whole);
-            }
-            None => combination.scenario_for(&support)?,
-        };
-        let cell = Cell {
-            scenario: &fitted,
-            ..self.clone()
-        };
-        let mut ready = cell.prepare_scenario()?;
+        if let Some(why) = combination.why_unfit(&support, members) {
+            whole.missing = vec![why];
+            return Ok(whole);
+        }
+        let swarm = Swarm::new(self.seed, members, self.choices(combination)?);
+        let mut ready = self.prepare_with_fitting_choices(combination, &support, swarm)?;
         for stage in combination.stages().filter(|stage| !has_stage(stage)) {
             ready.plan.note_left_out(format!(
                 "the stage {} (neither its failpoint nor its function can be armed)",
                 stage.name
             ));
         }
+        Ok(ready)
+    }
+
+    fn given_choices(&self) -> Option<&str> {
+        let mut set = self.overrides.set.iter();
+        let (_, list) = set.rfind(|(path, _)| path == CHOICES)?;
+        Some(list)
+    }
+
+    fn choices(&self, combination: &Combination) -> anyhow::Result<Vec<Choice>> {
+        if let Some(list) = self.given_choices() {
+            let parsed = combination.parse_choices(list);
+            return parsed.map_err(|why| usage(format!("--set {CHOICES}: {why}")));
+        }
+        let mut choices = combination.sample_choices(self.seed);
+        choices.retain(|choice| {
+            let without = &self.subject.without;
+            choice
+                .operation()
+                .is_none_or(|operation| without.allows(operation))
+                && (choice.suits_long_run() || self.overrides.time_ms.is_none())
+        });
+        Ok(choices)
+    }
+
+    /// Omits the choices that the store, the machine or the user's flags rule out.
+    fn prepare_with_fitting_choices(
+        &self,
+        combination: &Combination,
+        support: &Support<'_>,
+        mut swarm: Swarm,
+    ) -> anyhow::Result<PreparedRun> {
+        let prepare = |swarm: &Swarm| self.prepare_with_choices(combination, support, swarm);
+        if let Ok(ready) = prepare(&swarm)
+            && ready.missing.is_empty()
+        {
+            return Ok(ready);
+        }
+        let wanted = std::mem::take(&mut swarm.choices);
+        let mut ready = prepare(&swarm)?;
+        if !ready.missing.is_empty() {
+            return Ok(ready);
+        }
+        let mut left_out = Vec::new();
+        for choice in wanted {
+            swarm.choices.push(choice.clone());
+            let why = match prepare(&swarm) {
+                Ok(extended) if extended.missing.is_empty() => {
+                    ready = extended;
+                    continue;
+                }
+                Ok(extended) => extended.missing.join("; "),
+                Err(_) => "the other settings rule it out".into(),
+            };
+            swarm.choices.pop();
+            let given = self.given_choices().map(|_| choice.name.as_str());
+            left_out.extend(
+                choice
+                    .check()
+                    .or(given)
+                    .map(|what| format!("{what} ({why})")),
+            );
+        }
+        for part in left_out {
+            ready.plan.note_left_out(part);
+        }
+        Ok(ready)
+    }
+
+    fn prepare_with_choices(
+        &self,
+        combination: &Combination,
+        support: &Support<'_>,
+        swarm: &Swarm,
+    ) -> anyhow::Result<PreparedRun> {
+        let scenario = combination.scenario_with(support, swarm)?;
+        let mut cell = Cell {
+            scenario: &scenario,
+            ..self.clone()
+        };
+        cell.overrides.set.retain(|(path, _)| path != CHOICES);
+        let mut ready = cell.prepare_scenario()?;
+        let mut names = swarm.names();
+        if self.given_choices().is_some() {
+            names += " (given)";
+        }
+        ready.plan.drawn.push((CHOICES.into(), names));
         Ok(ready)
     }
 
@@ -80,6 +168,14 @@ impl Cell<'_> {
             cell.prepare().is_ok_and(|ready| ready.missing.is_empty())
         })
     }
+}
+
+/// Whether a release is installed, or can be. A failed installation is not repeated.
+pub(super) fn can_install(spec: &str) -> bool {
+    static RESULTS: Mutex<BTreeMap<String, bool>> = Mutex::new(BTreeMap::new());
+    let mut results = RESULTS.lock().unwrap_or_else(PoisonError::into_inner);
+    let install = || subject::resolve(spec, &[], &mut |line| errln!("{line}")).is_ok();
+    *results.entry(spec.to_owned()).or_insert_with(install)
 }
 
 /// The seed offset and the mixed-version form of one combination in a suite. With equal seeds, all would have the same cluster.

@@ -118,7 +118,7 @@ impl<'a> Cell<'a> {
         let bound = if has_topology && plan.steps.iter().any(|step| is_swap(&step.action)) {
             Err("the scenario changes the members' release".to_owned())
         } else {
-            plan.bind_releases(&self.subject.pin)
+            plan.bind_releases_with(&self.subject.pin, &combinations::can_install)
         };
         let start = match bound {
             Ok(spec) if spec == self.subject.pin.spec => self.subject.clone(),

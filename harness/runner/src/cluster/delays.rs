@@ -10,6 +10,7 @@ use failpoints::process::Handle;
 use failpoints::symbol::{LineStart, Symbols, is_standard};
 use failpoints::trace::{ArmId, Delays, Event, Tracer};
 use scenarios::plan::DelayThreads;
+use scenarios::stream::Stream;
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 
@@ -114,6 +115,11 @@ pub(super) fn find_sites(symbols: &Symbols, step: &DelayThreads) -> anyhow::Resu
             sites.iter().any(|site| site.line == *line),
             "the functions have no code at {line}; line numbers differ between builds, so correct or remove `lines`"
         );
+    }
+    if step.optional && sites.len() > SITES_MAX {
+        let mut stream = Stream::new(step.seed.parse()?, "sites");
+        sites.sort_by_cached_key(|_| stream.bits());
+        sites.truncate(SITES_MAX);
     }
     ensure!(
         sites.len() <= SITES_MAX,

@@ -18,9 +18,11 @@ use checker::history::{
     Bytes, ClusterRequest, FileChange, Purpose, RangeRequest, Request, Response,
 };
 use futures_util::future::{join_all, try_join_all};
-use scenarios::plan::{DelayThreads, SurveyScope};
+use scenarios::plan::{DelayThreads, Plan, SurveyScope};
+use scenarios::stores::{Feature, lacks};
 
 use super::{Nemesis, RESTART_LIMIT, STEP_LIMIT};
+use crate::workload::content::reads_around_preload;
 use crate::workload::wind_down;
 
 /// How long to wait for each member to apply a MemberAdd before the new member is started.
@@ -231,13 +233,31 @@ impl Nemesis {
             self.unless_removed(member, recovered.await).await
         });
         try_join_all(whole).await?;
+        self.read_through_voters().await?;
         Ok(String::new())
+    }
+
+    /// Shows what each voter has in memory, which a later restart would erase.
+    async fn read_through_voters(&self) -> anyhow::Result<()> {
+        if self.clients.is_external() {
+            return Ok(());
+        }
+        let voters = self.admin.cluster().voters().await;
+        let reads = voters.iter().map(async |voter| {
+            for read in self.reads_after_heal.iter() {
+                self.admin
+                    .ask(Purpose::Nemesis, 0, voter, read.clone())
+                    .await?;
+            }
+            anyhow::Ok(())
+        });
+        try_join_all(reads).await.map(drop)
     }
 
     pub(crate) async fn undo_faults(&self) -> anyhow::Result<()> {
         self.client_faults.interrupt().await;
         self.end_shifts().await?;
-        // A comparison's delays are not among the scenario's faults, and last as long as its traffic.
+        // The delays of a comparison or a combination are not among the scenario's faults, and last as long as its traffic.
         self.clear_faults_except(Some(DelayThreads::OF_COMPARISON))
             .await?;
         self.finish_restore().await?;
@@ -398,4 +418,24 @@ impl Nemesis {
         }
         Ok(format!("restarted {}", members.join(", ")))
     }
+}
+
+/// Linearizable reads of a member's keys, leases and peers. Only generated plans send them, since a written scenario says what it needs.
+pub(super) fn reads_after_heal(plan: &Plan) -> Vec<Request> {
+    if !plan.is_composed() {
+        return Vec::new();
+    }
+    let mut reads: Vec<_> = reads_around_preload(plan)
+        .into_iter()
+        .map(Request::Range)
+        .collect();
+    if !lacks(plan, Feature::Lease) && !lacks(plan, Feature::LeaseList) {
+        reads.push(Request::LeaseList);
+    }
+    if !lacks(plan, Feature::Membership) {
+        reads.push(Request::Cluster(ClusterRequest::List {
+            linearizable: true,
+        }));
+    }
+    reads
 }

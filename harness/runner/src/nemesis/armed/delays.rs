@@ -2,8 +2,8 @@
 //!
 //! The delays begin within half a second, and again after each restart of a target. They end with `disarm`, `heal` or
 //! the traffic, before watchers wait for their last events. Before Go 1.20, threads are held after calls, and an offset
-//! replaces the line number. A line takes one to three breakpoints, and a scenario that needs more than 1,900 is
-//! skipped. So is one that names Go's standard library, in which breakpoints are not safe.
+//! replaces the line number. A line takes one to three breakpoints, and the limit is 1,900. Beyond it, an optional step
+//! gets a sample, and any other skips the scenario. So does one that names Go's standard library, in which breakpoints are not safe.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -121,7 +121,7 @@ impl DelayedMember {
         }
     }
 
-    /// A comparison's own delays are not noted, since it reports which changed lines were executed.
+    /// The delays of a comparison or a combination are not noted, since their patterns include code that few runs reach.
     async fn note_function(&self, function: String, is_held: bool) {
         if self.delays.fault != DelayThreads::OF_COMPARISON
             && let Some(table) = self.watcher.table.upgrade()

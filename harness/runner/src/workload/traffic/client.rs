@@ -28,28 +28,29 @@ pub struct Client {
     renewals: RenewalStream,
     /// The client authenticates with its TLS certificate and needs no token.
     by_certificate: bool,
-    /// Whether the client keeps trying writes while its member is unavailable.
-    pub(super) retries_writes: bool,
+    /// Whether the client keeps sending every kind of request while its member is unavailable.
+    pub(super) is_persistent: bool,
     recorder: Recorder,
     shared: Shared,
 }
 
-/// What a client sends next. Each write with an unknown outcome makes the check more expensive, so an outage gets few.
+/// What a client sends next. Each write with an unknown outcome makes the check more expensive, so only one client of an
+/// unavailable member goes on writing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Next {
     Any,
     /// A read has failed, which does not show whether writes would.
     Write,
-    /// A write has failed. Reads follow until one gets a response.
+    /// Reads follow until one gets a response.
     Read,
 }
 
 impl Next {
-    fn after_failure(self, was_write: bool, retries_writes: bool) -> Self {
-        if was_write || self == Self::Read && !retries_writes {
-            Self::Read
-        } else {
-            Self::Write
+    fn after_failure(was_write: bool, is_persistent: bool) -> Self {
+        match (is_persistent, was_write) {
+            (false, _) => Self::Read,
+            (true, false) => Self::Write,
+            (true, true) => Self::Any,
         }
     }
 }
@@ -87,7 +88,7 @@ impl Client {
             session,
             renewals: RenewalStream::default(),
             by_certificate,
-            retries_writes: false,
+            is_persistent: false,
             recorder,
             shared,
         })
@@ -172,7 +173,7 @@ impl Client {
             let outcome = self.call(request).await?;
             drop(sending);
             if is_unavailable(&outcome) {
-                next = next.after_failure(is_write, self.retries_writes);
+                next = Next::after_failure(is_write, self.is_persistent);
                 self.pause(&mut backoff).await;
             } else {
                 (next, backoff) = (Next::Any, BACKOFF.0);
@@ -263,22 +264,5 @@ fn is_unavailable(outcome: &Outcome) -> bool {
             ..
         } => api::errors::messages::is_unavailable(message),
         Outcome::Error { .. } => true,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::Next::{self, Any, Read, Write};
-
-    #[test]
-    fn an_outage_gets_one_write_unless_writes_are_retried() {
-        let sent = |starts_with_write, retries| {
-            let first = Any.after_failure(starts_with_write, retries);
-            let fail = |sent: &Next| Some(sent.after_failure(*sent == Write, retries));
-            Vec::from_iter(std::iter::successors(Some(first), fail).take(4))
-        };
-        assert_eq!(sent(true, false), [Read; 4]);
-        assert_eq!(sent(false, false), [Write, Read, Read, Read]);
-        assert_eq!(sent(true, true), [Read, Write, Read, Write]);
     }
 }

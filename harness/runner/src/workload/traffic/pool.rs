@@ -1,5 +1,6 @@
 //! Starts and ends the tasks of clients and watchers.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -22,7 +23,6 @@ pub(crate) struct ClientPool {
     admin: Admin,
     shared: Shared,
     has_filters: bool,
-    limits_write_pause: bool,
     tasks: Mutex<JoinSet<anyhow::Result<()>>>,
 }
 
@@ -32,8 +32,6 @@ impl ClientPool {
             admin: admin.clone(),
             shared: shared.clone(),
             has_filters: !lacks(plan, Feature::WatchOptions),
-            limits_write_pause: (plan.limits.iter())
-                .any(|limit| limit.measure.as_deref() == Some("write_pause")),
             tasks: Mutex::default(),
         }
     }
@@ -55,15 +53,17 @@ impl ClientPool {
             let member = watcher.member.clone();
             tasks.spawn(while_present(admin.clone(), shared.clone(), member, run));
         }
-        let retries_writes = self.limits_write_pause;
+        let mut members_with_writer = BTreeSet::new();
         for client in &traffic.clients {
             if client.own_weights(&traffic.profile).is_none() {
                 continue;
             }
+            let is_persistent =
+                client.only.is_empty() && members_with_writer.insert(&client.member);
             let (plan, traffic) = (client.clone(), traffic.clone());
             let run = async move |endpoint: Endpoint, recorder, shared| {
                 let mut client = Client::new(&plan, &traffic, &endpoint, recorder, shared)?;
-                client.retries_writes = retries_writes;
+                client.is_persistent = is_persistent;
                 Ok(client.run().await?)
             };
             let member = client.member.clone();
