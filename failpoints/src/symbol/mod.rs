@@ -25,9 +25,11 @@ mod results;
 mod source;
 mod table;
 
+use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 
 pub use changes::{FunctionChanges, References};
 pub use code::Returns;
@@ -67,6 +69,8 @@ pub struct Symbols {
     image: ElfImage,
     table: FunctionTable,
     go_version: Option<String>,
+    /// The indexes in `table` that each pattern matches. A run looks the same patterns up for every process.
+    matches: Mutex<HashMap<String, Vec<usize>>>,
 }
 
 impl Symbols {
@@ -112,6 +116,7 @@ impl Symbols {
             go_version: build_info::go_version(&image),
             image,
             table,
+            matches: Mutex::default(),
         })
     }
 
@@ -225,10 +230,15 @@ impl Symbols {
 
     /// All functions that match a pattern, in address order; see [`find`](Self::find).
     pub fn find_all(&self, pattern: &str) -> Vec<Function<'_>> {
-        let pattern = Pattern::new(pattern);
-        self.functions()
-            .filter(|function| pattern.matches(function.name))
-            .collect()
+        let mut matches = self.matches.lock().unwrap_or_else(PoisonError::into_inner);
+        let indexes = matches.entry(pattern.to_owned()).or_insert_with(|| {
+            let pattern = Pattern::new(pattern);
+            let functions = self.functions().enumerate();
+            let found = functions.filter(|(_, function)| pattern.matches(function.name));
+            found.map(|(index, _)| index).collect()
+        });
+        let entries = indexes.iter().map(|index| &self.table.entries[*index]);
+        entries.map(|entry| self.function(entry)).collect()
     }
 
     /// The addresses of a function's entry or of its RET instructions, in the file, ascending.

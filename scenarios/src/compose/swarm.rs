@@ -376,7 +376,7 @@ fn set_weight(fields: &mut Table, operation: Operation, weight: i64) {
     merge(fields, toml! { traffic = { weights = weights } });
 }
 
-/// Some races need one long hold, and others many short ones.
+/// Some races need one long hold, and others many short ones. With a larger budget, a member that lags would never catch up.
 fn delay_threads(combination: &Combination) -> Table {
     let functions = combination.workload.delayed_functions();
     toml! {
@@ -384,9 +384,9 @@ fn delay_threads(combination: &Combination) -> Table {
         target = "all"
         fault = (DelayThreads::OF_COMPARISON)
         functions = functions
-        up_to = ["20 ms", "40 ms", "80 ms"]
+        up_to = ["10 ms", "25 ms", "60 ms"]
         threads = [3, 6]
-        budget = [60, 120]
+        budget = [30, 50]
         optional = true
     }
 }
