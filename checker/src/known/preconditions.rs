@@ -168,7 +168,7 @@ preconditions! {
         = membership::learner_with_auth, kind: Event, crash: Never, carries: Common;
     DeniedOnStream "denied-on-stream" "a watch on the same stream was denied permission, by a response with the ID of the finding's watch"
         = watches::denied_on_stream, kind: Event, crash: Never, carries: Common;
-    RenewedAtDeadline "renewed-at-deadline" "the finding's successful renewal was sent before its lease's deadline, and returned after it"
+    RenewedAtDeadline "renewed-at-deadline" "the finding cites a successful renewal, and that one or an earlier one was in flight at the lease's deadline"
         = renewed_at_deadline, kind: Event, crash: Never, carries: Common;
     ReceivedSnapshot "received-snapshot" "a faulty member received a snapshot from its leader"
         = snapshots::received_snapshot, kind: Event, crash: Never, carries: Common;

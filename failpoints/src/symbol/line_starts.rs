@@ -1,5 +1,7 @@
 //! Finds the instructions at which a thread passes from one source line to another.
 
+use std::sync::PoisonError;
+
 use iced_x86::Mnemonic;
 
 use super::{Function, SourceMap, Symbols, import_root};
@@ -34,38 +36,49 @@ impl Symbols {
     /// have been woken. Before Go 1.20, each return from a call stands in for a line.
     #[doc(hidden)]
     pub fn line_starts(&self, functions: &[Function<'_>]) -> Vec<LineStart> {
+        let mut known = self
+            .line_starts
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let mut starts = Vec::new();
+        for &function in functions {
+            let own = known.entry(function.entry);
+            starts.extend_from_slice(own.or_insert_with(|| self.find_line_starts(function)));
+        }
+        starts
+    }
+
+    fn find_line_starts(&self, function: Function<'_>) -> Vec<LineStart> {
         let source = SourceMap::of(self);
         let mut starts: Vec<LineStart> = Vec::new();
-        for &function in functions {
-            let name = last_component(function.name);
-            let locate = source.and_then(|source| source.locator(function));
-            let mut last_return = function.entry;
-            for instruction in self.decode(function).unwrap_or_default() {
-                if instruction.mnemonic() == Mnemonic::Int3 {
-                    continue;
-                }
-                let address = instruction.ip();
-                let stack = locate
-                    .as_ref()
-                    .and_then(|locate| locate(address))
-                    .unwrap_or_default();
-                let own = stack
-                    .iter()
-                    .rfind(|line| import_root(line.function) == import_root(function.name));
-                let line = match own {
-                    Some(own) => format!("{}:{}", last_component(own.file), own.line),
-                    None => format!("{name}+{:#x}", last_return - function.entry),
-                };
-                if starts.last().is_none_or(|last| last.line != line) {
-                    starts.push(LineStart {
-                        address,
-                        function: name.to_owned(),
-                        line,
-                    });
-                }
-                if instruction.mnemonic() == Mnemonic::Call {
-                    last_return = instruction.next_ip();
-                }
+        let name = last_component(function.name);
+        let locate = source.and_then(|source| source.locator(function));
+        let mut last_return = function.entry;
+        for instruction in self.decode(function).unwrap_or_default() {
+            if instruction.mnemonic() == Mnemonic::Int3 {
+                continue;
+            }
+            let address = instruction.ip();
+            let stack = locate
+                .as_ref()
+                .and_then(|locate| locate(address))
+                .unwrap_or_default();
+            let own = stack
+                .iter()
+                .rfind(|line| import_root(line.function) == import_root(function.name));
+            let line = match own {
+                Some(own) => format!("{}:{}", last_component(own.file), own.line),
+                None => format!("{name}+{:#x}", last_return - function.entry),
+            };
+            if starts.last().is_none_or(|last| last.line != line) {
+                starts.push(LineStart {
+                    address,
+                    function: name.to_owned(),
+                    line,
+                });
+            }
+            if instruction.mnemonic() == Mnemonic::Call {
+                last_return = instruction.next_ip();
             }
         }
         starts

@@ -71,6 +71,8 @@ pub struct Symbols {
     go_version: Option<String>,
     /// The indexes in `table` that each pattern matches. A run looks the same patterns up for every process.
     matches: Mutex<HashMap<String, Vec<usize>>>,
+    /// The line starts that have been decoded, by the entry of their function.
+    line_starts: Mutex<HashMap<u64, Vec<LineStart>>>,
 }
 
 impl Symbols {
@@ -117,6 +119,7 @@ impl Symbols {
             image,
             table,
             matches: Mutex::default(),
+            line_starts: Mutex::default(),
         })
     }
 

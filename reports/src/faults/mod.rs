@@ -114,7 +114,9 @@ impl<'a> FaultSpan<'a> {
             return false;
         };
         match earlier.planned {
-            Some(Action::DelayThreads(delays)) if delays.fault == DelayThreads::OF_COMPARISON => {
+            Some(Action::DelayThreads(delays))
+                if delays.fault == DelayThreads::OF_COMPARISON && kind == FaultAction::Heal =>
+            {
                 return false;
             }
             // A failpoint is set in one process.

@@ -74,7 +74,8 @@ fn alone(fault: &Occurrence, meanwhile: Option<Table>, has_spare_member: bool) -
     let episode = fault.episode;
     let [mut steps, mut close] = fault.steps();
     let mut second = fault.second_steps();
-    if episode.lasts() && has_spare_member && !episode.adds_member() && !may_hit_all(fault) {
+    let leaves_quorum = has_spare_member && !episode.is_innermost && !may_hit_all(fault);
+    if episode.lasts() && leaves_quorum && !episode.adds_member() {
         steps.extend(meanwhile);
     } else {
         steps.splice(..0, meanwhile);

@@ -361,6 +361,9 @@ impl Swarm {
         }
         if self.has(|effect| matches!(effect, Effect::Delays)) {
             groups.insert(0, vec![delay_threads(combination)]);
+            groups.push(vec![
+                toml! { do = "disarm" after = "500 ms" fault = (DelayThreads::OF_COMPARISON) },
+            ]);
         }
     }
 

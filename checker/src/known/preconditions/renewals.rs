@@ -7,25 +7,44 @@ use crate::run::{Op, Run};
 use crate::state::leases::{KeptLeases, SECOND, granted_seconds};
 use crate::verdict::Finding;
 
-/// The finding cites a successful renewal that was sent before its lease's deadline, and returned after it.
+/// The finding cites a successful renewal, and a renewal of that lease was in flight at its deadline. That may be an earlier one,
+/// even one that timed out: once it has revived the lease, the leader accepts others until the revocation is applied.
 pub(super) fn renewed_at_deadline(run: &Run<'_>, finding: &Finding, _: u64) -> Option<Trigger> {
-    let (renewal, lease) = cited(run, finding).find_map(|op| match op.request {
+    let (last, lease) = cited(run, finding).find_map(|op| match op.request {
         Request::LeaseKeepAlive { .. } => Some((op, refreshed_lease(op)?)),
         _ => None,
     })?;
     let kept = KeptLeases::before(run).requests(|id| id == lease);
     let earlier = run.restore(&kept);
-    let previous = (earlier.iter().chain(&run.ops))
-        .filter(|op| refreshed_lease(op) == Some(lease) && op.latest() < renewal.call)
-        .max_by_key(|op| op.call)?;
-    let ttl = granted_seconds(previous)?.saturating_mul(SECOND);
-    let spans_deadline = renewal.call <= previous.latest().saturating_add(ttl)
-        && previous.call.saturating_add(ttl) <= renewal.latest();
-    spans_deadline.then(|| Trigger {
-        at: renewal.call,
+    let ops = || earlier.iter().chain(&run.ops);
+    let refresh_before = |renewal: &Op<'_>| {
+        let refreshes = ops().filter(|op| refreshed_lease(op) == Some(lease));
+        let done = refreshes.filter(|op| op.latest() < renewal.call);
+        done.max_by_key(|op| op.call)
+    };
+    let spans_deadline = |renewal: &Op<'_>, refresh: &Op<'_>| {
+        let ttl = granted_seconds(refresh)
+            .unwrap_or_default()
+            .saturating_mul(SECOND);
+        (refresh.call..=refresh.latest().saturating_add(ttl)).contains(&renewal.call)
+            && refresh.call.saturating_add(ttl) <= renewal.latest()
+    };
+    let previous = refresh_before(last)?;
+    let mut renewals = ops().filter(|op| {
+        matches!(op.request, Request::LeaseKeepAlive { id } if *id == lease) && op.call <= last.call
+    });
+    let late = renewals.find(|renewal| {
+        if renewal.id == previous.id {
+            refresh_before(renewal).is_some_and(|refresh| spans_deadline(renewal, refresh))
+        } else {
+            spans_deadline(renewal, previous)
+        }
+    })?;
+    Some(Trigger {
+        at: late.call,
         text: format!(
             "a renewal at {} that was in flight at the lease's deadline",
-            moment(renewal.call)
+            moment(late.call)
         ),
     })
 }

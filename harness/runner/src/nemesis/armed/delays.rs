@@ -21,6 +21,9 @@ use crate::nemesis::Nemesis;
 /// How often a stopped member is checked for a new process.
 const RESTART_POLL: Duration = Duration::from_millis(10);
 
+/// Longer than a long fault, and well below the limit of a step.
+const DELAYED_STEP_MAX: Duration = Duration::from_secs(7);
+
 impl Nemesis {
     pub(in crate::nemesis) async fn delay_threads(
         &self,
@@ -56,6 +59,25 @@ impl Nemesis {
             .await;
         }
         Ok(String::new())
+    }
+
+    /// Runs a step's operation, and ends the delays of a comparison or a combination if it takes long. On a busy machine, they
+    /// could keep a member from ever catching up.
+    pub(in crate::nemesis) async fn ending_delays_if_slow<T>(
+        &self,
+        mut operation: impl Future<Output = anyhow::Result<T>> + Unpin,
+    ) -> anyhow::Result<T> {
+        if let Ok(result) = tokio::time::timeout(DELAYED_STEP_MAX, &mut operation).await {
+            return result;
+        }
+        let end_delays = async {
+            if self.is_armed(DelayThreads::OF_COMPARISON).await {
+                self.clear_armed(DelayThreads::OF_COMPARISON).await?;
+            }
+            anyhow::Ok(())
+        };
+        let (result, ended) = tokio::join!(operation, end_delays);
+        ended.and(result)
     }
 
     pub(super) async fn record_never_held(&self, fault: &Fault) -> anyhow::Result<()> {
