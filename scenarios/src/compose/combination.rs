@@ -357,12 +357,15 @@ impl Combination {
         nemeses.filter(|nemesis| !nemesis.is_upgrade()).count() > 1
     }
 
-    /// The numbers of members from which the seed chooses. Overlapping faults need five, to leave a quorum.
+    /// The numbers of members from which the seed chooses. Overlapping faults need five, to leave a quorum. One member
+    /// shows most of what can go wrong inside it, at a third of the cost.
     fn cluster_sizes(&self) -> Vec<u32> {
         if self.overlaps() {
             vec![5]
         } else if self.episodes().any(|episode| episode.members > 1) {
-            vec![3, 3, 3, 3, 3, 3, 3, 5]
+            vec![3, 3, 3, 3, 3, 3, 3, 3, 3, 5]
+        } else if self.episodes().all(Episode::is_inside_member) {
+            vec![1, 1, 1, 3, 3]
         } else {
             vec![1, 1, 3, 3, 3, 3, 3, 5]
         }

@@ -304,6 +304,11 @@ impl Episode {
         self.has_step("member_add")
     }
 
+    /// Whether it is aimed at an operation of one member, rather than at the cluster.
+    pub(super) fn is_inside_member(&self) -> bool {
+        self.has_stages() || self.per_failpoint || self.placement == Placement::Repeated
+    }
+
     /// Whether its victim keeps running, with one thread held.
     pub(super) fn holds_thread(&self) -> bool {
         self.has_stages() && self.act == StageAct::Hold

@@ -76,12 +76,12 @@ const SETTINGS: [(&str, f64, f64, &str); 13] = [
 
 #[rustfmt::skip]
 const WATCHERS: [(&str, f64, f64, &str); 6] = [
-    ("short",     0.3,  0.1,  "each = 2, lives = '10..60 ms', together = '1..3'"),
-    ("progress",  0.3,  0.1,  "lives = '30..300 ms', progress = '2..10 ms', together = '1..3'"),
+    ("short",     0.3,  0.04, "each = 2, lives = '10..60 ms', together = '1..3'"),
+    ("progress",  0.3,  0.04, "lives = '30..300 ms', progress = '2..10 ms', together = '1..3'"),
     ("crowded",   0.1,  0.0,  "of = 'all', start = 'now', together = '16..64'"),
-    ("slow",      0.15, 0.1,  "of = 'all', slow = '1 s', pause = '20..100 ms'"),
-    ("compacted", 0.15, 0.1,  "start = 'compacted', lives = '30..200 ms'"),
-    ("listed",    0.15, 0.1,  "start = 'listed', lives = '100..400 ms'"),
+    ("slow",      0.15, 0.08, "of = 'all', slow = '1 s', pause = '20..100 ms'"),
+    ("compacted", 0.15, 0.08, "start = 'compacted', lives = '30..200 ms'"),
+    ("listed",    0.15, 0.08, "start = 'listed', lives = '100..400 ms'"),
 ];
 
 /// These operations exist to reproduce bugs that the newest release has, and those bugs would hide others.

@@ -19,17 +19,17 @@ pub const CHOICES: &str = "choices";
 
 /// Names, probabilities, and the requests per second of all clients that write. 0 is as fast as the cluster can go.
 const PACES: [(&str, f64, u32); 4] = [
-    ("sparse", 0.15, 30),
-    ("moderate", 0.45, 80),
-    ("dense", 0.37, 180),
-    ("unlimited", 0.03, 0),
+    ("sparse", 0.2, 25),
+    ("moderate", 0.48, 50),
+    ("dense", 0.3, 120),
+    ("unlimited", 0.02, 0),
 ];
 
 /// The requests per second of all readers.
-const READER_PACES: [u32; 3] = [60, 150, 300];
+const READER_PACES: [u32; 3] = [30, 60, 120];
 
 /// How many faults of a run are joined by a second one.
-const SECOND_FAULTS_MAX: usize = 3;
+const SECOND_FAULTS_MAX: usize = 2;
 
 /// Something that a run of a combination may have.
 #[derive(Clone, Debug)]
@@ -207,9 +207,9 @@ impl Combination {
     fn possible_methods(&self) -> Vec<Choice> {
         let crashes_at_stages = self.episodes().any(Episode::kills_at_stages);
         let (crash_states, delays) = if crashes_at_stages {
-            (0.3, 0.3)
+            (0.25, 0.15)
         } else {
-            (0.1, 0.75)
+            (0.04, 0.8)
         };
         let mut methods = vec![Choice::new("method:delays", delays, Effect::Delays)];
         // A state of one release cannot be compared with a reference of another.
@@ -218,7 +218,7 @@ impl Combination {
             methods.push(Choice::new("method:crash-states", crash_states, effect));
         }
         if crashes_at_stages {
-            methods.push(Choice::new("method:power-loss", 0.25, Effect::PowerLoss));
+            methods.push(Choice::new("method:power-loss", 0.3, Effect::PowerLoss));
         }
         methods
     }
@@ -264,6 +264,12 @@ impl Swarm {
         options[self.stream(decision).below(options.len() as u64) as usize]
     }
 
+    /// Divides a pace among this many clients of each member. A single member replicates nothing, and so gets twice as much.
+    fn rate_of_each(&self, pace: u32, clients: u32) -> u32 {
+        let total = if self.members == 1 { 2 * pace } else { pace };
+        total.div_ceil(clients * self.members)
+    }
+
     /// Changes the fields of the workload.
     pub(super) fn vary_fields(&self, combination: &Combination, fields: &mut Table) {
         let omitted = combination.workload.varied.iter();
@@ -277,7 +283,7 @@ impl Swarm {
                 }
                 Effect::Pace(pace) => {
                     let clients = self.pick("clients", &[2, 2, 3]);
-                    let rate = pace.div_ceil(clients * self.members);
+                    let rate = self.rate_of_each(pace, clients);
                     merge(
                         fields,
                         toml! { traffic = { clients = clients, rate = rate } },
@@ -320,7 +326,7 @@ impl Swarm {
             .map(|operation| operation.name())
             .collect();
         let readers = self.pick("readers", &[1, 2, 4]);
-        let rate = (self.pick("reader pace", &READER_PACES)).div_ceil(readers * self.members);
+        let rate = self.rate_of_each(self.pick("reader pace", &READER_PACES), readers);
         let traffic = toml! { readers = readers reader_rate = rate reader_operations = reads };
         merge(fields, toml! { traffic = traffic });
     }
@@ -384,7 +390,7 @@ fn delay_threads(combination: &Combination) -> Table {
     let functions = combination.workload.delayed_functions();
     toml! {
         do = "delay_threads"
-        target = "all"
+        target = "random"
         fault = (DelayThreads::OF_COMPARISON)
         functions = functions
         up_to = ["10 ms", "25 ms", "60 ms"]
