@@ -208,7 +208,9 @@ impl ElfImage {
     }
 
     pub(super) fn words(&self) -> impl Iterator<Item = (u64, u64)> {
-        self.segments().flat_map(|(vaddr, bytes)| {
+        // Callers look for the runtime's data, which follows the much larger code.
+        let segments: Vec<_> = self.segments().collect();
+        segments.into_iter().rev().flat_map(|(vaddr, bytes)| {
             let skip = (vaddr.wrapping_neg() % 8) as usize;
             let words = bytes.get(skip..).unwrap_or_default().chunks_exact(8);
             words.enumerate().map(move |(index, bytes)| {

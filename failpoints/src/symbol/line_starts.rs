@@ -1,5 +1,6 @@
 //! Finds the instructions at which a thread passes from one source line to another.
 
+use std::cell::LazyCell;
 use std::sync::PoisonError;
 
 use iced_x86::Mnemonic;
@@ -40,16 +41,21 @@ impl Symbols {
             .line_starts
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
+        let source = LazyCell::new(|| SourceMap::of(self));
         let mut starts = Vec::new();
         for &function in functions {
             let own = known.entry(function.entry);
-            starts.extend_from_slice(own.or_insert_with(|| self.find_line_starts(function)));
+            starts
+                .extend_from_slice(own.or_insert_with(|| self.find_line_starts(*source, function)));
         }
         starts
     }
 
-    fn find_line_starts(&self, function: Function<'_>) -> Vec<LineStart> {
-        let source = SourceMap::of(self);
+    fn find_line_starts<'a>(
+        &self,
+        source: Option<SourceMap<'a>>,
+        function: Function<'a>,
+    ) -> Vec<LineStart> {
         let mut starts: Vec<LineStart> = Vec::new();
         let name = last_component(function.name);
         let locate = source.and_then(|source| source.locator(function));

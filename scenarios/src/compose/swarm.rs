@@ -390,7 +390,7 @@ fn delay_threads(combination: &Combination) -> Table {
     let functions = combination.workload.delayed_functions();
     toml! {
         do = "delay_threads"
-        target = "random"
+        target = ["random", "all"]
         fault = (DelayThreads::OF_COMPARISON)
         functions = functions
         up_to = ["10 ms", "25 ms", "60 ms"]
