@@ -286,7 +286,7 @@ fn steps_that_change_nothing_are_inconclusive() {
         { do = "resume", target = "all" },
         { do = "cut", target = "x" }, { do = "heal_network", target = "all but x" },
         { do = "heal_network", target = "all" },
-        { do = "kill", target = "x" }, { do = "drop_connections", target = "x" },
+        { do = "kill", target = "x", background = true }, { do = "drop_connections", target = "x" },
         { do = "restart", target = "leader" }, { do = "restart", target = "all" },
         { do = "clients_pause" }, { do = "clients_pause" }, { do = "clients_resume" }"#;
     let reasons = [
