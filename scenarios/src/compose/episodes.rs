@@ -49,6 +49,8 @@ pub(super) struct Episode {
     pub(super) is_innermost: bool,
     /// The fields that it adds to the scenario.
     pub(super) fields: Table,
+    /// The rows that the seed of a combination does not choose, if all its episodes avoid them.
+    pub(super) avoids: Vec<String>,
     /// If set, the episode arms a fault at the stages of this operation, and its steps follow from `act`.
     stages: Option<StagedOperation>,
     act: StageAct,
@@ -110,6 +112,8 @@ enum StageAct {
 struct Provocation {
     members: usize,
     fields: Table,
+    /// The rows that would leave the operation nothing to do.
+    avoids: Vec<String>,
     /// The steps before the fault is armed.
     prepare: Vec<Table>,
     provoke: Vec<Table>,
@@ -262,6 +266,7 @@ impl Episode {
         .concat();
         self.close = [undo, provocation.finish].concat();
         self.members = self.members.max(provocation.members);
+        self.avoids.extend(provocation.avoids);
         merge(&mut self.fields, provocation.fields);
     }
 

@@ -179,7 +179,15 @@ impl Combination {
                 }
                 _ => continue,
             };
-            choices.push(Choice::new(&row.name, row.cell_probability, effect));
+            let is_avoided = self
+                .episodes()
+                .all(|episode| episode.avoids.contains(&row.name));
+            let probability = if is_avoided {
+                0.0
+            } else {
+                row.cell_probability
+            };
+            choices.push(Choice::new(&row.name, probability, effect));
         }
         choices.extend(PACES.map(|(name, probability, pace)| {
             Choice::new(format!("pace:{name}"), probability, Effect::Pace(pace))

@@ -61,7 +61,7 @@ impl Nemesis {
         Ok(String::new())
     }
 
-    /// Runs a step's operation, and ends the delays of a comparison or a combination if it takes long. On a busy machine, they
+    /// Runs a step's operation or wait, and ends the delays of a comparison or a combination if it takes long. On a busy machine, they
     /// could keep a member from ever catching up.
     pub(in crate::nemesis) async fn ending_delays_if_slow<T>(
         &self,
