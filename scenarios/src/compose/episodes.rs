@@ -112,7 +112,7 @@ enum StageAct {
 struct Provocation {
     members: usize,
     fields: Table,
-    /// The rows that would leave the operation nothing to do.
+    /// The rows that would get in the way of the operation.
     avoids: Vec<String>,
     /// The steps before the fault is armed.
     prepare: Vec<Table>,
