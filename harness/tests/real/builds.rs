@@ -39,7 +39,10 @@ pub(crate) fn embedded_store() -> String {
 fn custom_build_runs_with_assertions_and_without_unsupported_default_flags() {
     let gauntlet = Gauntlet::new();
     let rejected = "--gauntlet-*|--*max-wals=*|--*logger=*";
-    let body = format!("[ -n \"$ETCD_VERIFY\" ] || exit 3\n{}", embedded_store());
+    let body = format!(
+        "case $ETCD_VERIFY in all|lock) ;; *) exit 3;; esac\n{}",
+        embedded_store()
+    );
     wrapper(&gauntlet, "3.5.16", rejected, &body);
     let line = gauntlet.run_sound(&["keys-only", "--store", "./etcd"]);
     let plan = text(&dir_of(&line).join("plan.toml"));

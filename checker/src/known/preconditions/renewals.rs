@@ -3,7 +3,7 @@
 use super::{Trigger, cited};
 use crate::history::words::moment;
 use crate::history::{Request, Response};
-use crate::run::{Op, Run};
+use crate::run::{Class, Op, Run};
 use crate::state::leases::{KeptLeases, SECOND, granted_seconds};
 use crate::verdict::Finding;
 
@@ -31,7 +31,9 @@ pub(super) fn renewed_at_deadline(run: &Run<'_>, finding: &Finding, _: u64) -> O
     };
     let previous = refresh_before(last)?;
     let mut renewals = ops().filter(|op| {
-        matches!(op.request, Request::LeaseKeepAlive { id } if *id == lease) && op.call <= last.call
+        matches!(op.request, Request::LeaseKeepAlive { id } if *id == lease)
+            && op.call <= last.call
+            && matches!(op.class, Class::Ok | Class::Unknown)
     });
     let late = renewals.find(|renewal| {
         if renewal.id == previous.id {
