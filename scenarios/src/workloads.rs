@@ -179,10 +179,8 @@ impl Workload {
                 .chain(span.close),
         );
         // The second opening needs puts, and so may begin only after the alarm.
-        let (alarm, others) = (
-            points().rev().take(1).flat_map(|point| point.close),
-            points().rev().skip(1),
-        );
+        let alarm = points().rev().take(1).flat_map(|point| point.close);
+        let others = points().rev().skip(1);
         let (before, after) = span.open.split_at(
             span.open
                 .iter()

@@ -126,6 +126,8 @@ pub struct Delays {
     pub threads: u32,
     /// The sum of all holds, in percent of the elapsed time.
     pub budget_percent: u32,
+    /// The same for the holds of one goroutine.
+    pub goroutine_budget_percent: u32,
 }
 
 /// The code location or system call at which a fault triggers.

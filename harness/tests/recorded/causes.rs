@@ -285,7 +285,7 @@ impl Script {
                 self.cite();
             }
 
-            "changed-accounts" => self.ask(
+            "changed-accounts" | "applied-account-change" => self.ask(
                 json!({"op": "auth", "change": "enable"}),
                 json!({"op": "auth"}),
             ),

@@ -334,7 +334,9 @@ fn without(recorded: &Recorded, cause: &str) -> Recorded {
         | "killed-compacting-delete" => {
             remove(&mut run, r#""op":"compact""#);
         }
-        "changed-accounts" | "stopped-after-accounts" => remove(&mut run, r#""op":"auth""#),
+        "changed-accounts" | "applied-account-change" | "stopped-after-accounts" => {
+            remove(&mut run, r#""op":"auth""#)
+        }
         "refused-read-in-txn" => remove(&mut run, r#""origin":"server""#),
         "joined" => remove(&mut run, r#""kind":"started""#),
         "endless-ttl" => remove(&mut run, r#""ttl":9223372036"#),

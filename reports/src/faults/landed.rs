@@ -60,7 +60,7 @@ impl<'s, 'a> LandedFault<'s, 'a> {
     }
 
     /// A lasting change that the store must accept, such as a new member, has taken effect only at the end of its step.
-    fn took_effect_at(&self) -> u64 {
+    pub(crate) fn took_effect_at(&self) -> u64 {
         match (self.step.traits, self.step.ended) {
             (Some(traits), Some(ended)) if traits.is_request() && traits.switches_state() => ended,
             _ => self.from,

@@ -45,6 +45,9 @@ pub struct Crash {
     /// The member's part in a transfer of a snapshot that the crash interrupted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub transfer: Option<Transfer>,
+    /// Whether the step `power_cycle` killed the member, together with all others.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub in_power_cycle: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -190,6 +193,14 @@ impl<'r, 'a> Locator<'r, 'a> {
         let mut landings = self.in_requests(exit, decided);
         landings.extend(self.in_additions(decided.unwrap_or(exit.at)));
         let crashed = decided.unwrap_or(exit.at);
+        let in_power_cycle = self.recorded.faults.iter().any(|span| {
+            span.kind() == Some(FaultAction::PowerCycle)
+                && (span.from..=span.until).contains(&crashed)
+        });
+        if in_power_cycle {
+            // It is aimed at no operation that has ended.
+            landings.retain(|landing| landing.is_during);
+        }
         let life = self.start_before(exit)..=crashed;
         let hit = hit.or_else(|| self.lasting_hold(&exit.member, &life));
         let stage = hit.and_then(|(_, arm)| arm.stage());
@@ -214,6 +225,7 @@ impl<'r, 'a> Locator<'r, 'a> {
             landing: landings.into_iter().max_by_key(rank),
             role: self.role(&exit.member, &life),
             transfer: self.transfer(&exit.member, &life),
+            in_power_cycle,
         })
     }
 
@@ -475,30 +487,33 @@ impl Story {
     /// room to tell a few crashes one by one.
     pub(crate) fn crash_groups(&self) -> impl Iterator<Item = (String, Vec<&Crash>)> {
         let crashes = &self.guarantees.crashes;
-        if self.verdict == Verdict::Holds && crashes.len() <= SENTENCES_MAX {
-            let each: Vec<_> = crashes
-                .iter()
-                .map(|crash| (crash.describe(), vec![crash]))
-                .collect();
-            return each.into_iter();
-        }
+        let is_alone = |crash: &&Crash| !crash.in_power_cycle || crash.describe_landing().is_some();
+        let alone = crashes.iter().filter(is_alone).count();
+        let lines = alone + usize::from(alone < crashes.len());
+        let is_itemized = self.verdict == Verdict::Holds && lines <= SENTENCES_MAX;
+        let (itemized, grouped): (Vec<_>, Vec<_>) = crashes
+            .iter()
+            .partition(|crash| is_itemized && is_alone(crash));
         let mut groups: Vec<(Option<String>, Vec<&Crash>)> = Vec::new();
-        for crash in crashes {
+        for crash in grouped {
             let landing = crash.describe_landing();
-            match groups
-                .iter_mut()
-                .find(|(other, group)| *other == landing && group[0].kind == crash.kind)
-            {
+            match groups.iter_mut().find(|(other, group)| {
+                *other == landing
+                    && group[0].kind == crash.kind
+                    && group[0].in_power_cycle == crash.in_power_cycle
+            }) {
                 Some((_, group)) => group.push(crash),
                 None => groups.push((landing, vec![crash])),
             }
         }
         groups.sort_by_key(|(landing, _)| landing.is_none());
-        let described: Vec<_> = groups
+        let described = groups
             .into_iter()
-            .map(|(landing, group)| (describe_group(landing.as_deref(), &group), group))
-            .collect();
-        described.into_iter()
+            .map(|(landing, group)| (describe_group(landing.as_deref(), &group), group));
+        let each = itemized
+            .into_iter()
+            .map(|crash| (crash.describe(), vec![crash]));
+        each.chain(described)
     }
 }
 
@@ -507,6 +522,7 @@ fn describe_group(landing: Option<&str>, group: &[&Crash]) -> String {
     members.sort();
     members.dedup();
     let how = match group[0].kind {
+        CrashKind::Kill if group[0].in_power_cycle && members.len() > 1 => "were killed together",
         CrashKind::Kill => verb(members.len(), "was killed", "were killed"),
         CrashKind::PowerLoss => "lost power",
         CrashKind::Panic => "panicked at a failpoint",
@@ -515,7 +531,9 @@ fn describe_group(landing: Option<&str>, group: &[&Crash]) -> String {
     let last = moment(group[group.len() - 1].at);
     let when = match landing {
         Some(landing) => landing.to_owned(),
-        None if first == last => format!("at {first}"),
+        None if first == last || group[0].in_power_cycle && group.len() == members.len() => {
+            format!("at {first}")
+        }
         None => format!("between {first} and {last}"),
     };
     let mut sentence = format!("{} {how} {when}", and(&members));

@@ -4,7 +4,7 @@
 //! if they do not fit. A suite lists equal items of its runs once, so items have no counts that vary.
 
 use checker::history::words::{and, printable};
-use checker::history::{CrashStates, ObservationRecord};
+use checker::history::{CrashStates, ObservationRecord, Uncompared};
 use checker::verdict::{Guarantee, Judgement, Verdict};
 use scenarios::plan::Plan;
 
@@ -88,7 +88,8 @@ fn of_crash_states(record: &CrashStates) -> Vec<String> {
             record.ended_early
         ));
     }
-    if record.not_compared.values().any(|states| *states > 0) {
+    let without_data = Uncompared::NoData.to_string();
+    if (record.not_compared.iter()).any(|(why, states)| *states > 0 && *why != without_data) {
         gaps.push("the data of some crash states (only the start could be checked)".into());
     }
     gaps

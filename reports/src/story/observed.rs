@@ -30,6 +30,7 @@ pub(super) fn landed_faults(recorded: &Recorded<'_>) -> Option<String> {
     const NAMED_MAX: usize = 6;
     let mut faults = landed(&recorded.faults);
     faults.retain(|fault| !fault.is_crash() || is_power_loss_while_down(recorded, fault));
+    faults.sort_by_key(LandedFault::took_effect_at);
     let (named, others) = faults.split_at(faults.len().min(NAMED_MAX));
     let mut phrases: Vec<_> = named.iter().flat_map(LandedFault::phrases).collect();
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();

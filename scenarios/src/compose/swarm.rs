@@ -88,6 +88,15 @@ impl Choice {
         }
     }
 
+    /// Whether a run cannot have this choice and a later one. Crash states have no readers, since reads leave no files.
+    fn excludes(&self, other: &Self) -> bool {
+        other.group().is_some() && other.group() == self.group()
+            || matches!(
+                (self.effect, other.effect),
+                (Effect::Readers, Effect::CrashStates)
+            )
+    }
+
     /// What a run does not check without this choice. `None` if the choice only varies the run.
     pub fn check(&self) -> Option<&'static str> {
         match self.effect {
@@ -138,7 +147,13 @@ impl Combination {
             }
             None => stream.chance(choice.probability),
         });
-        choices
+        let is_compatible = |(index, choice): &(usize, &Choice)| {
+            !choices[index + 1..]
+                .iter()
+                .any(|later| choice.excludes(later))
+        };
+        let compatible = choices.iter().enumerate().filter(is_compatible);
+        compatible.map(|(_, choice)| choice.clone()).collect()
     }
 
     /// Parses a list of names that are separated by commas.
@@ -154,9 +169,10 @@ impl Combination {
         }
         choices.retain(|choice| names.contains(&choice.name.as_str()));
         for (index, first) in choices.iter().enumerate() {
-            let is_rival =
-                |other: &&Choice| other.group().is_some() && other.group() == first.group();
-            if let Some(other) = choices[index + 1..].iter().find(is_rival) {
+            if let Some(other) = choices[index + 1..]
+                .iter()
+                .find(|other| first.excludes(other))
+            {
                 return Err(format!(
                     "{} and {} exclude each other; keep one of them",
                     first.name, other.name
@@ -305,11 +321,6 @@ impl Swarm {
                         fields,
                         toml! { cluster = { crash_states = 20, tls = false } },
                     );
-                    if let Some(traffic) = fields["traffic"].as_table_mut() {
-                        traffic.retain(|name, _| {
-                            !["reader_operations", "reader_rate"].contains(&name)
-                        });
-                    }
                 }
                 Effect::PowerLoss => merge(fields, toml! { cluster = { disk = true } }),
                 Effect::Idle
@@ -393,7 +404,7 @@ fn set_weight(fields: &mut Table, operation: Operation, weight: i64) {
     merge(fields, toml! { traffic = { weights = weights } });
 }
 
-/// Some races need one long hold, and others many short ones. With a larger budget, a member that lags would never catch up.
+/// Some races need one long hold, and others many short ones. With a larger budget for its apply loop, a member that lags would never catch up.
 fn delay_threads(combination: &Combination) -> Table {
     let functions = combination.workload.delayed_functions();
     toml! {
@@ -402,8 +413,9 @@ fn delay_threads(combination: &Combination) -> Table {
         fault = (DelayThreads::OF_COMPARISON)
         functions = functions
         up_to = ["10 ms", "25 ms", "60 ms"]
-        threads = [3, 6]
-        budget = [30, 50]
+        threads = 6
+        budget = [100, 200]
+        goroutine_budget = [20, 30]
         optional = true
     }
 }

@@ -31,11 +31,22 @@ pub struct DelayThreads {
     pub threads: u32,
     /// The sum of a process's holds, in percent of the elapsed time.
     pub budget: u32,
+    /// The same for the holds of one goroutine.
+    #[serde(default = "whole_time", skip_serializing_if = "is_whole_time")]
+    pub goroutine_budget: u32,
     /// The seed of the holds, as a decimal string.
     pub seed: String,
     /// Whether the run can pass even if a function is missing, or no thread is held.
     #[serde(default)]
     pub optional: bool,
+}
+
+fn whole_time() -> u32 {
+    100
+}
+
+fn is_whole_time(percent: &u32) -> bool {
+    *percent == whole_time()
 }
 
 impl DelayThreads {
@@ -58,6 +69,7 @@ impl DelayThreads {
             up_to_ms: f.millis("up_to", MS..=HOLD_MS_MAX * MS, 50 * MS),
             threads: f.count("threads", 1..=THREADS_MAX, 3) as u32,
             budget: f.count("budget", 1..=100 * THREADS_MAX, 50) as u32,
+            goroutine_budget: f.count("goroutine_budget", 1..=100, 100) as u32,
             seed: f.draft.sub_seed().to_string(),
             optional: f.boolean("optional", false),
         }

@@ -164,11 +164,20 @@ fn only_a_renewal_that_spans_the_deadline_is_the_known_race() {
         bugs: vec![bug],
         ..Options::default()
     };
-    for (renewal, new) in [((3_000, 5_500), 0), ((4_500, 5_500), 1)] {
+    let cases: [(&[(u64, u64)], _); 4] = [
+        (&[(3_000, 5_500)], 0),
+        (&[(4_500, 5_500)], 1),
+        // The first renewal revived the lease, or was in time.
+        (&[(3_000, 4_500), (5_000, 5_500)], 0),
+        (&[(3_000, 3_500), (5_000, 5_500)], 1),
+    ];
+    for (renewals, new) in cases {
         let mut history = Builder::default();
         history.op((0, 10), 1, grant(7, 4), granted(1, 7, 4));
         history.op((11, 20), 1, put_lease("a", "1", 7), put_at(2));
-        renew(&mut history, renewal, 4);
+        for renewal in renewals {
+            renew(&mut history, *renewal, 4);
+        }
         history.op((6_000, 6_010), 2, get("a"), got(3, &[]));
         let judgement = judged(history, 3, &options);
         assert_eq!(

@@ -5,6 +5,7 @@
 //! is thus held at most hits, and a hot one seldom.
 //!
 //! Every site is rare at first, and becomes so again when traffic slows down. So a hold also needs unspent budget.
+//! Each goroutine has a smaller budget of its own. Loops on which all requests wait then keep up, while the handlers of requests are held more often.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -36,6 +37,8 @@ pub(super) struct DelaySchedule {
     hold_ends: Vec<Instant>,
     /// The time by which the budget covers all holds so far.
     paid_at: Instant,
+    /// The same for each goroutine whose holds are not yet covered.
+    goroutines_paid_at: BTreeMap<u64, Instant>,
     /// The code at all sites, including the resting ones.
     pub(super) original_bytes: OriginalBytes,
 }
@@ -50,6 +53,7 @@ impl DelaySchedule {
             reached: BTreeSet::new(),
             hold_ends: Vec::new(),
             paid_at: now,
+            goroutines_paid_at: BTreeMap::new(),
             original_bytes: Vec::new(),
         };
         let stagger = schedule.mean_rest(sites.len()).min(STAGGER_MAX);
@@ -66,12 +70,7 @@ impl DelaySchedule {
             .settings
             .longest
             .mul_f64((1.0 - 1.0 / SPREAD) / SPREAD.ln());
-        self.price(mean_hold).mul_f64(sites as f64)
-    }
-
-    /// The time in which the budget covers a hold.
-    fn price(&self, hold: Duration) -> Duration {
-        hold * 100 / self.settings.budget_percent.max(1)
+        price(mean_hold, self.settings.budget_percent).mul_f64(sites as f64)
     }
 
     pub(super) fn next_due(&self) -> Option<Instant> {
@@ -89,7 +88,7 @@ impl DelaySchedule {
     }
 
     /// Lets a site rest. Returns how long to hold the thread that hit it, if the limits allow a hold.
-    pub(super) fn hit(&mut self, site: u64, now: Instant) -> Option<Duration> {
+    pub(super) fn hit(&mut self, site: u64, goroutine: u64, now: Instant) -> Option<Duration> {
         let since = self.set_since.remove(&site)?;
         self.reached.insert(site);
         let hold = self
@@ -102,15 +101,23 @@ impl DelaySchedule {
         self.resting
             .insert(((since + rest).max(now + hold + REST_MIN), site));
         self.hold_ends.retain(|end| *end > now);
+        self.goroutines_paid_at.retain(|_, paid_at| *paid_at > now);
+        let goroutine_paid_at = self.goroutines_paid_at.entry(goroutine).or_insert(now);
         if self.hold_ends.len() >= self.settings.threads as usize
-            || self.paid_at > now + SAVINGS_MAX
+            || self.paid_at.max(*goroutine_paid_at) > now + SAVINGS_MAX
         {
             return None;
         }
-        self.paid_at = self.paid_at.max(now) + self.price(hold);
+        *goroutine_paid_at += price(hold, self.settings.goroutine_budget_percent);
+        self.paid_at = self.paid_at.max(now) + price(hold, self.settings.budget_percent);
         self.hold_ends.push(now + hold);
         Some(hold)
     }
+}
+
+/// The time in which a budget covers a hold.
+fn price(hold: Duration, budget_percent: u32) -> Duration {
+    hold * 100 / budget_percent.max(1)
 }
 
 #[cfg(test)]
@@ -121,19 +128,32 @@ mod tests {
 
     /// The holds in a process that passes all of its set sites at this interval.
     fn holds(sites: u64, threads: u32, interval_ms: usize) -> Vec<(Instant, Duration)> {
+        holds_by_site(sites, threads, interval_ms, 50).concat()
+    }
+
+    /// The holds at the even and at the odd sites. Only one goroutine passes the even sites, and a new one each odd site.
+    fn holds_by_site(
+        sites: u64,
+        threads: u32,
+        interval_ms: usize,
+        goroutine_budget_percent: u32,
+    ) -> [Vec<(Instant, Duration)>; 2] {
         let start = Instant::now();
         let settings = Delays {
             seed: 1,
             longest: Duration::from_millis(50),
             threads,
             budget_percent: 50,
+            goroutine_budget_percent,
         };
         let mut schedule = DelaySchedule::new(settings, &(0..sites).collect::<Vec<_>>(), start);
-        let mut holds = Vec::new();
+        let mut holds = [Vec::new(), Vec::new()];
         for millis in (1_000..=SECONDS * 1_000).step_by(interval_ms) {
             let now = start + Duration::from_millis(millis);
             while let Some(site) = schedule.pop_due(now) {
-                holds.extend(schedule.hit(site, now).map(|hold| (now, hold)));
+                let goroutine = (site % 2) * millis;
+                let hold = schedule.hit(site, goroutine, now);
+                holds[site as usize % 2].extend(hold.map(|hold| (now, hold)));
             }
         }
         holds
@@ -148,13 +168,23 @@ mod tests {
     }
 
     #[test]
+    fn a_long_lived_goroutine_is_held_only_within_its_own_budget() {
+        let seconds = holds_by_site(30, 6, 1, 10).map(|holds| {
+            let held: Duration = holds.iter().map(|(_, hold)| *hold).sum();
+            held.as_secs()
+        });
+        assert!(matches!(seconds, [9..=10, 20..]), "{seconds:?}");
+    }
+
+    #[test]
     fn a_rare_site_is_held_at_every_hit() {
         assert_eq!(holds(3, 6, 1_000).len() as u64, 3 * SECONDS);
     }
 
     #[test]
     fn no_more_threads_are_held_than_allowed() {
-        let holds = holds(30, 1, 1);
+        let mut holds = holds(30, 1, 1);
+        holds.sort();
         assert!(holds.len() > 100);
         assert!(holds.is_sorted_by(|(start, hold), (next, _)| *start + *hold <= *next));
     }

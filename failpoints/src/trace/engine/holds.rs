@@ -201,7 +201,10 @@ impl Tracee {
             }
             if let Some(delays) = &mut armed.delays {
                 self.points.remove_at(id, address, &self.memory);
-                let Some(hold) = delays.hit(address, Instant::now()) else {
+                // Every release of Go keeps the running goroutine in the last word of thread-local storage.
+                let goroutine = self.memory.word(registers.fs_base.wrapping_sub(8));
+                let Some(hold) = delays.hit(address, goroutine.unwrap_or_default(), Instant::now())
+                else {
                     continue;
                 };
                 self.out.event(Event::Reached { arm: id, address });

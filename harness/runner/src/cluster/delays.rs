@@ -228,6 +228,7 @@ impl Cluster {
             longest: Duration::from_millis(step.up_to_ms),
             threads: step.threads,
             budget_percent: step.budget,
+            goroutine_budget_percent: step.goroutine_budget,
         };
         let start = async {
             let bias = symbols.bias_in(process.pid())?;
