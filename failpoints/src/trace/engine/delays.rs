@@ -173,7 +173,7 @@ mod tests {
             let held: Duration = holds.iter().map(|(_, hold)| *hold).sum();
             held.as_secs()
         });
-        assert!(matches!(seconds, [9..=10, 20..]), "{seconds:?}");
+        assert!(matches!(seconds, [9..=10, 20..=50]), "{seconds:?}");
     }
 
     #[test]

@@ -106,9 +106,12 @@ impl Client {
         });
         let mut backoff = BACKOFF.0;
         let mut next = Next::Any;
-        while !self.shared.stopped() {
+        loop {
             if let Some(pace) = &mut pace {
                 pace.tick().await;
+            }
+            if self.shared.stopped() {
+                break;
             }
             while watches.try_join_next().is_some() {}
             let restores = self
@@ -165,9 +168,8 @@ impl Client {
             if let Request::LeaseGrant { id, .. } = &request {
                 self.shared.track_lease(*id);
             }
-            let sending = tokio::select! {
-                sending = self.shared.gate.pass() => sending,
-                () = self.shared.wait_stopped() => break,
+            let Some(sending) = self.shared.admit().await else {
+                break;
             };
             let is_write = request.writes();
             let outcome = self.call(request).await?;
@@ -264,5 +266,19 @@ fn is_unavailable(outcome: &Outcome) -> bool {
             ..
         } => api::errors::messages::is_unavailable(message),
         Outcome::Error { .. } => true,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_persistent_client_writes_to_an_unavailable_member() {
+        let after = |is_persistent| {
+            [false, true].map(|was_write| Next::after_failure(was_write, is_persistent))
+        };
+        assert_eq!(after(false), [Next::Read, Next::Read]);
+        assert_eq!(after(true), [Next::Write, Next::Any]);
     }
 }

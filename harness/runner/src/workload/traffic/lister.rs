@@ -22,10 +22,8 @@ pub(super) async fn list_preload(
     let pages = bounds.len().saturating_sub(1);
     let (mut member, mut revision) = (String::new(), 0);
     for page in (0..pages).cycle() {
-        let sending = tokio::select! {
-            biased;
-            () = shared.wait_stopped() => break,
-            sending = shared.gate.pass() => sending,
+        let Some(sending) = shared.admit().await else {
+            break;
         };
         let serving = admin.cluster().serving().await;
         if page == 0 || revision == 0 || !serving.contains(&member) {

@@ -24,7 +24,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use checker::history::{Outcome, Request};
-use tokio::sync::watch;
+use tokio::sync::{OwnedRwLockReadGuard, watch};
 
 pub(crate) use self::budget_pace::BudgetPace;
 pub(crate) use self::cleanup::Cleanup;
@@ -152,6 +152,15 @@ impl Shared {
         }
     }
 
+    /// Waits until a request may be sent. `None` once the client must stop: its member's address may belong to a successor by then.
+    async fn admit(&self) -> Option<OwnedRwLockReadGuard<()>> {
+        tokio::select! {
+            biased;
+            () = self.wait_stopped() => None,
+            sending = self.gate.pass() => Some(sending),
+        }
+    }
+
     pub fn stopped(&self) -> bool {
         *self.stop.borrow()
     }
@@ -159,5 +168,24 @@ impl Shared {
     pub async fn wait_stopped(&self) {
         let mut stop = self.stop.clone();
         let _ = stop.wait_for(|stopped| *stopped).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn no_request_is_admitted_after_the_stop() {
+        let (stop, stopped) = watch::channel(false);
+        let shared = Shared {
+            stop: stopped,
+            ..Shared::for_test()
+        };
+        assert!(shared.admit().await.is_some());
+        stop.send_replace(true);
+        for _ in 0..64 {
+            assert!(shared.admit().await.is_none());
+        }
     }
 }

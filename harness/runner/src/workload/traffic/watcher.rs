@@ -323,9 +323,10 @@ pub(super) async fn watch(
     }
     let unopened = || tonic::Status::deadline_exceeded("gauntlet: the watch did not open");
     let opened = tokio::select! {
+        biased;
+        () = shared.wait_stopped() => Err(unopened()),
         opened = stub.watch(call) => opened,
         () = sleep_until_some(deadline) => Err(unopened()),
-        () = shared.wait_stopped() => Err(unopened()),
     };
     let mut ended_at = None;
     let error = match opened {

@@ -100,9 +100,8 @@ impl UnaryClient {
     /// Sends and records a request, unless traffic ends first.
     async fn send(&mut self, request: Request) -> Result<Option<Outcome>, RecorderGone> {
         let user = self.identity().map(String::from);
-        let sending = tokio::select! {
-            sending = self.shared.gate.pass() => sending,
-            () = self.shared.wait_stopped() => return Ok(None),
+        let Some(sending) = self.shared.admit().await else {
+            return Ok(None);
         };
         let (session, limit) = (&mut self.session, self.limit);
         let call = async |r: &Request| session.call(r, limit).await;
