@@ -62,7 +62,7 @@ impl Nemesis {
 
     /// Sends requests that must be rejected: invalid changes, root-only queries by a user, and forged tokens.
     async fn send_invalid_requests(&self, turn: u32, until: Instant) -> anyhow::Result<()> {
-        let mut changes = users_without_login();
+        let mut changes = Vec::from(users_without_login());
         changes.extend(invalid_changes());
         // etcd rejects these only since 3.5.8, when it applies them. Members of an older release would diverge from the others.
         if !self.changes_release {
