@@ -119,12 +119,19 @@ fn render<'s>(story: &'s Story, report: &str, again: &str, limits: &Limits) -> T
     let is_pass = story.verdict == Verdict::Holds && story.test.is_none();
     if is_pass {
         write_pass(&mut text, story);
-        if let Some(line) = story.faults_line() {
-            text.row("Faults", &line);
-        }
     } else {
         write_story(&mut text, story, limits);
         limits.separate(&mut text);
+        if story.guarantees.changed_release {
+            text.row("Releases", &story.store);
+        }
+    }
+    match story.faults_line() {
+        Some(line) if is_pass => text.row("Faults", &line),
+        Some(line) if !story.guarantees.violated.is_empty() => {
+            text.row("Faults", &limits.shorten(&line))
+        }
+        _ => {}
     }
     write_steps(&mut text, story, limits);
     text.list_row("Not covered", &story.not_covered);
@@ -212,6 +219,12 @@ pub(crate) fn write_story(text: &mut Text<'_>, story: &Story, limits: &Limits) {
     if !about.is_empty() {
         limits.separate(text);
         text.summary((TextStyle::Plain, "  "), &about, &TextStyle::Plain);
+    }
+    for frame in story.context.iter().flat_map(Context::top_frames) {
+        text.paragraph(
+            "    ",
+            &format!("in {} ({})", frame.function, frame.location),
+        );
     }
     let raft = if text.is_whole() {
         story.raft.as_ref()

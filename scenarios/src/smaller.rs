@@ -6,7 +6,7 @@ use toml::Value;
 
 use crate::check;
 use crate::error::At;
-use crate::plan::{Action, Plan};
+use crate::plan::{Action, Operation, Plan};
 
 impl Plan {
     /// Removes the steps at these indexes, and those that depend on them, such as the restart after a kill. The
@@ -72,6 +72,58 @@ impl Plan {
         plan.traffic
             .clients
             .retain(|_| index.next().is_some_and(|index| !gone.contains(&index)));
+        plan.check().ok().map(|()| plan)
+    }
+
+    /// Removes the watchers at these indexes.
+    #[doc(hidden)]
+    pub fn without_watchers(&self, gone: &BTreeSet<usize>) -> Option<Self> {
+        let mut plan = self.clone();
+        let mut index = 0..;
+        (plan.traffic.watchers)
+            .retain(|_| index.next().is_some_and(|index| !gone.contains(&index)));
+        plan.check().ok().map(|()| plan)
+    }
+
+    /// The kinds of request that clients send.
+    #[doc(hidden)]
+    pub fn sent_operations(&self) -> Vec<Operation> {
+        let entries = self.traffic.profile.weights.entries().into_iter();
+        entries
+            .filter_map(|(operation, weight)| (weight > 0).then_some(operation))
+            .collect()
+    }
+
+    /// Removes the [kinds of request](Self::sent_operations) at these indexes, and the clients that then send nothing.
+    #[doc(hidden)]
+    pub fn without_operations(&self, gone: &BTreeSet<usize>) -> Option<Self> {
+        let mut plan = self.clone();
+        let traffic = &mut plan.traffic;
+        let sent = self.sent_operations();
+        for operation in gone.iter().filter_map(|index| sent.get(*index)) {
+            *traffic.profile.weights.of_mut(*operation) = 0;
+        }
+        traffic
+            .clients
+            .retain(|client| client.own_weights(&traffic.profile).is_some());
+        plan.check().ok().map(|()| plan)
+    }
+
+    /// Starts all members on the store under test, instead of upgrading them to it. `None` if the plan has one release.
+    #[doc(hidden)]
+    pub fn with_one_release(&self) -> Option<Self> {
+        self.under_test.as_ref()?;
+        let changes_release = |index: &usize| {
+            matches!(
+                self.steps[*index].action,
+                Action::Swap { .. } | Action::Downgrade { .. }
+            )
+        };
+        let mut plan =
+            self.without_steps(&(0..self.steps.len()).filter(changes_release).collect())?;
+        plan.store = self.tested_store().clone();
+        plan.under_test = None;
+        plan.swaps.clear();
         plan.check().ok().map(|()| plan)
     }
 
@@ -154,6 +206,22 @@ mod tests {
                 .clients
                 .iter()
                 .all(|client| client.member != "m4")
+        );
+    }
+
+    #[test]
+    fn a_kind_of_request_goes_but_not_the_last() {
+        let plan = drawn("defrag-crash");
+        let sent = plan.sent_operations();
+        assert_eq!(
+            plan.without_operations(&[0].into())
+                .unwrap()
+                .sent_operations(),
+            sent[1..]
+        );
+        assert!(
+            plan.without_operations(&(0..sent.len()).collect())
+                .is_none()
         );
     }
 

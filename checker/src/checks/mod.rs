@@ -39,6 +39,8 @@ pub(crate) use self::process_stays_up::describe_status;
 pub use self::process_stays_up::{fatal_message, site as crash_site, starts_stack};
 #[doc(hidden)]
 pub use self::recovers::crash_message;
+#[doc(hidden)]
+pub use self::refused_has_no_effect::writes_applied_despite_alarm;
 pub(crate) use self::request_kinds::find_untested_requests;
 pub(crate) use self::watch::CarriedWatches;
 use crate::run::{Requests, Run, State};

@@ -9,6 +9,8 @@
 
 use std::collections::HashMap;
 
+use api::errors::{is_corrupt, is_no_space};
+
 use super::findings::Findings;
 use crate::history::words::{and, count, quote, timestamp};
 use crate::history::{Bytes, KeyValue, Response, TxnOpResponse, TxnResponse};
@@ -52,7 +54,7 @@ pub(super) fn check(run: &Run<'_>, carried: &Requests, findings: &mut Findings) 
         });
         return Requests::default();
     }
-    let mut traced = traced(run, &earlier);
+    let mut traced = traced(run, &earlier, |op| op.class == Class::Refused);
     find_sightings(run, &mut traced);
     let next = run.boundary().map(|_| recent_unseen(run, carried, &traced));
 
@@ -93,6 +95,22 @@ pub(super) fn check(run: &Run<'_>, carried: &Requests, findings: &mut Findings) 
     next.unwrap_or_default()
 }
 
+/// The writes that failed because of an alarm, and whose values were seen nevertheless. etcd allows that.
+#[doc(hidden)]
+pub fn writes_applied_despite_alarm<'a>(run: &Run<'a>) -> Vec<Op<'a>> {
+    let is_rejected = |op: &Op<'_>| op.failed_with(is_no_space) || op.failed_with(is_corrupt);
+    if !run.ops.iter().any(is_rejected) {
+        return Vec::new();
+    }
+    let mut traced = traced(run, &[], is_rejected);
+    find_sightings(run, &mut traced);
+    let seen = traced.into_values().filter(|write| !write.seen.is_empty());
+    let mut writes: Vec<_> = seen.map(|write| write.op).collect();
+    writes.sort_by_key(|op| (op.call, op.id));
+    writes.dedup_by_key(|op| op.id);
+    writes
+}
+
 /// The newest rejected writes whose unique values have not appeared so far.
 fn recent_unseen(
     run: &Run<'_>,
@@ -120,7 +138,11 @@ fn recent_unseen(
 }
 
 /// Indexes the rejected writes by their values. Includes only values that no other request wrote.
-fn traced<'a>(run: &Run<'a>, earlier: &[Op<'a>]) -> HashMap<&'a Bytes, RejectedWrite<'a>> {
+fn traced<'a>(
+    run: &Run<'a>,
+    earlier: &[Op<'a>],
+    is_rejected: fn(&Op<'_>) -> bool,
+) -> HashMap<&'a Bytes, RejectedWrite<'a>> {
     let mut carried: HashMap<&'a Bytes, Option<OperationId>> = HashMap::new();
     carried.extend(run.start_state().keys.iter().map(|kv| (&kv.value, None)));
     let ops = || earlier.iter().chain(&run.ops);
@@ -133,7 +155,7 @@ fn traced<'a>(run: &Run<'a>, earlier: &[Op<'a>]) -> HashMap<&'a Bytes, RejectedW
         }
     }
     let mut traced = HashMap::new();
-    for op in ops().filter(|op| op.class == Class::Refused) {
+    for op in ops().filter(|op| is_rejected(op)) {
         for put in op.request.puts() {
             let alone = carried.get(&put.value) == Some(&Some(op.id));
             if alone && !put.value.is_empty() && !put.ignore_value {

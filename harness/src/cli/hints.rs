@@ -11,6 +11,39 @@ use runner::run::archive::without_archive_suffix;
 use runner::subject::EMBEDDED;
 use scenarios::plan::Plan;
 
+/// Flags and commands of Jepsen's tests, each with gauntlet's equivalent.
+const JEPSEN_SPELLINGS: [(&str, &str); 11] = [
+    (
+        "--concurrency",
+        "gauntlet run --set traffic.clients=N, which counts the clients of each member",
+    ),
+    (
+        "--rate",
+        "gauntlet run --set traffic.rate=N, which counts each client's requests per second",
+    ),
+    ("--test-count", "--runs N"),
+    ("--time-limit", "--for TIME, such as --for 60s"),
+    (
+        "--node",
+        "gauntlet run --members N, or --endpoints for a running cluster",
+    ),
+    (
+        "--nodes",
+        "gauntlet run --members N, or --endpoints for a running cluster",
+    ),
+    (
+        "--nodes-file",
+        "gauntlet run --members N, or --endpoints for a running cluster",
+    ),
+    ("--lazyfs", "--nemesis power-loss"),
+    (
+        "--leave-db-running",
+        "gauntlet run --keep-data, which keeps the members' files",
+    ),
+    ("test-all", "gauntlet ci --suite explore"),
+    ("analyze", "gauntlet check PATH"),
+];
+
 /// Says what an argument is instead of a scenario, and where to pass it.
 pub(super) fn for_scenario(name: &str) -> Option<String> {
     let hint = if super::ci::is_suite(name) {
@@ -39,7 +72,17 @@ pub(super) fn add_tip(error: &mut clap::Error, cli: &clap::Command) {
 }
 
 fn tip(error: &clap::Error, cli: &clap::Command) -> Option<String> {
+    let rejected = error
+        .get(ContextKind::InvalidSubcommand)
+        .or(error.get(ContextKind::InvalidArg));
+    let rejected = rejected.map(ToString::to_string).unwrap_or_default();
+    if let Some((_, equivalent)) = JEPSEN_SPELLINGS.iter().find(|(name, _)| *name == rejected) {
+        return Some(format!("instead of Jepsen's {rejected}, use {equivalent}"));
+    }
     match error.kind() {
+        ErrorKind::MissingRequiredArgument if rejected.starts_with("--nemesis") => {
+            Some("for traffic without faults, use gauntlet run steady; gauntlet list --nemeses names the faults".into())
+        }
         ErrorKind::InvalidSubcommand => {
             let name = error.get(ContextKind::InvalidSubcommand)?.to_string();
             scenarios::find(&name).ok()?;

@@ -59,7 +59,7 @@ fn scripts_fail_on_the_faulty_release_and_pass_on_the_fixed_one() {
             let result = if code == 1 {
                 "REPRODUCED: "
             } else {
-                "Not reproduced."
+                "Fixed, or not reproduced in this run: every check passed."
             };
             assert!(last_query.contains(result), "{printed}");
             assert!(processes_naming(&format!("m1=http://127.0.0.1:{}", port + 1)).is_empty());

@@ -91,6 +91,7 @@ export function drawCurves(sheet, paint) {
 
 /**
  * Labels each curve with its member and last revision. Curves that end close together share a label, unless only one is faulty.
+ * A removed member has none, since its last revision would look like a divergence.
  * @type {(sheet: Plot, paint: Paint, y: (revision: number) => number) => void}
  */
 function nameCurves(sheet, paint, y) {
@@ -98,7 +99,7 @@ function nameCurves(sheet, paint, y) {
   const ends = run.members.map((_, member) => ({ member, revision: revisionAt(member, until) ?? 0, odd: isFaulty(run.members[member], until) }));
   /** @type {(typeof ends)[]} */
   const groups = [];
-  for (const end of ends.filter(({ revision }) => revision).sort((a, b) => a.revision - b.revision)) {
+  for (const end of ends.filter(({ member, revision }) => revision && (run.overview.removed[member] ?? Infinity) > until).sort((a, b) => a.revision - b.revision)) {
     const group = groups.findLast(([{ odd }]) => odd === end.odd);
     if (group && y(group[0].revision) - y(end.revision) < (end.odd ? 32 : 14)) group.push(end);
     else groups.push([end]);

@@ -53,7 +53,7 @@
  * @typedef {object} Run
  * @property {string[]} members
  * @property {{ member: string, from: number, until: number }[]} faulty
- * @property {{ started: number[], steps: Step[], events: RunEvent[] }} overview
+ * @property {{ started: number[], removed: (number | null)[], steps: Step[], events: RunEvent[] }} overview
  * @property {number | null} moment The time of the violation.
  * @property {number | null} trigger The time of the fault that led to the violation.
  * @property {number | null} opening The number of the finding on which the timeline opens.

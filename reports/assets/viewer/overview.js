@@ -10,7 +10,7 @@ import { CROSS, memberColour, painter } from "./paint.js";
 
 /** @typedef {ReturnType<typeof overviewLayout>} Strip */
 
-const STRIP = { numbers: 22, plot: 62, line: 18, lowLine: 13, lines: 100, text: 17, stepWidthMin: 12 };
+const STRIP = { numbers: 22, plot: 62, line: 18, lowLine: 13, lines: 100, text: 17, stepWidthMin: 12, labelRow: 13, labelRows: 5, letter: 7 };
 const TRIANGLE = "m1-3l5 3l-5 3zm2 2v2";
 const DIAMOND = "m0-5l5 5l-5 5l-5-5zm0 2.5l2.5 2.5l-2.5 2.5l-2.5-2.5zv4";
 const EVENT_SYMBOLS = { crash: CROSS, exit: CROSS, divergence: "m0-6v12", violation: DIAMOND };
@@ -27,12 +27,34 @@ function overviewLayout(width) {
   const plot = isLow || !run.curves.length ? 0 : STRIP.plot, floor = top + plot + (plot && 4);
   const line = Math.min(isLow ? STRIP.lowLine : STRIP.line, STRIP.lines / run.members.length);
   const linesTop = floor + 6, bottom = linesTop + line * run.members.length;
+  const scale = timeScale(width, [run.start, run.end]), labels = placeLabels(scale, isLow ? 1 : STRIP.labelRows);
+  const rows = Math.max(0, ...labels.map(({ row }) => row + 1));
   return {
-    ...timeScale(width, [run.start, run.end]), top, plot, floor, line, bottom,
-    height: Math.round(bottom + STRIP.text * (run.overview.steps.length ? 2 : 1)),
+    ...scale, top, plot, floor, line, bottom, labels,
+    height: Math.round(bottom + STRIP.text + (rows && 4 + rows * STRIP.labelRow)),
     /** The height of a member's line. Events of the whole cluster are above the first. */
     y: (/** @type {string | null} */ name) => linesTop + line * Math.max(run.members.indexOf(name ?? "") + 0.5, run.members.length === 1 ? 0.5 : 0),
   };
+}
+
+/**
+ * Puts each step's label into the first row that has room. If none has, it is omitted, so steps with a crash come first, and
+ * then those nearest to the violation.
+ * @type {(scale: ReturnType<typeof timeScale>, rowsMax: number) => { label: string, middle: number, left: number, row: number }[]}
+ */
+function placeLabels(scale, rowsMax) {
+  /** @param {Step} step */
+  const rank = ({ crash, from }) => (crash === null ? Math.abs(from - (run.moment ?? 0)) : -1);
+  /** @type {number[][][]} */
+  const rows = Array.from({ length: rowsMax }, () => []);
+  return run.overview.steps.toSorted((a, b) => rank(a) - rank(b)).flatMap(({ label, from, until }) => {
+    const width = label.length * STRIP.letter, middle = (scale.x(from) + scale.x(until)) / 2;
+    const left = Math.min(middle - width / 2, scale.right - width);
+    const row = rows.findIndex((taken) => taken.every(([start, end]) => end + 6 < left || left + width + 6 < start));
+    if (row < 0) return [];
+    rows[row].push([left, left + width]);
+    return [{ label, middle, left, row }];
+  });
 }
 
 /** @type {(canvas: HTMLCanvasElement, width: number, density: number) => Strip} */
@@ -41,7 +63,7 @@ export function drawOverview(canvas, width, density) {
   for (const x of labelTimes(strip, paint, strip.height - 3)) paint.fill(paint.colour.faint, x, strip.height - STRIP.text, 1, 3);
   for (const step of run.overview.steps) {
     const [left, right] = stepEdges(strip, step);
-    paint.fill(paint.colour.fill, left, strip.top, right - left, strip.bottom - strip.top);
+    if (!isBackdrop(strip, step)) paint.fill(paint.colour.fill, left, strip.top, right - left, strip.bottom - strip.top);
   }
   if (strip.top) drawNumbers(strip, paint);
   if (strip.plot) drawCurves(strip, paint);
@@ -56,6 +78,12 @@ export function drawOverview(canvas, width, density) {
   }
   return strip;
 }
+
+/**
+ * A step that lasts for most of the run is only outlined, since it would hide the others.
+ * @type {(strip: Strip, step: Step) => boolean}
+ */
+const isBackdrop = (strip, { from, until }) => strip.x(until) - strip.x(from) > (strip.right - strip.left) / 2;
 
 /** @type {(paint: Paint, event: RunEvent) => string} */
 const eventColour = ({ colour }, { kind }) => (kind === "crash" ? colour.ink : colour.odd);
@@ -78,17 +106,13 @@ function drawSteps(strip, paint) {
   for (const step of run.overview.steps) {
     const [left, right] = stepEdges(strip, step);
     for (const name of run.members.filter((name) => !step.members.length || step.members.includes(name))) {
-      paint.fill(colour.line, left, strip.y(name) - strip.line * 0.42, right - left, strip.line * 0.84);
+      if (!isBackdrop(strip, step)) paint.fill(colour.line, left, strip.y(name) - strip.line * 0.42, right - left, strip.line * 0.84);
       ctx.strokeRect(left, strip.y(name) - strip.line * 0.42, right - left, strip.line * 0.84);
     }
   }
-  // Labels that do not fit are omitted, so steps with a crash come first, and then those nearest to the violation.
-  /** @param {Step} step */
-  const rank = ({ crash, from }) => (crash === null ? Math.abs(from - (run.moment ?? 0)) : -1);
-  for (const step of run.overview.steps.toSorted((a, b) => rank(a) - rank(b))) {
-    const [left, right] = stepEdges(strip, step), { width } = ctx.measureText(step.label);
-    paint.text(step.label, Math.min((left + right - width) / 2, strip.right - width), strip.bottom + 12, colour.ink);
-  }
+  for (const { middle, row } of strip.labels) paint.fill(colour.line, middle, strip.bottom, 1, 2 + row * STRIP.labelRow);
+  ctx.fillStyle = colour.ink;
+  for (const { label, left, row } of strip.labels) ctx.fillText(label, left, strip.bottom + 12 + row * STRIP.labelRow);
 }
 
 /**
@@ -108,7 +132,9 @@ function drawLife(strip, paint, member) {
   const { colour } = paint, name = run.members[member], y = strip.y(name), own = colour[memberColour(member)];
   paint.name(run.generic ? "History" : paint.shorten(name, strip.left - 12), 0, y + 4, isFaulty(name, run.start, run.end) ? colour.odd : own);
   const outages = run.away.filter(({ members }) => members.includes(member));
-  for (let x = Math.round(strip.x(run.overview.started[member])); x < strip.right; x++) {
+  const removed = run.overview.removed[member], end = removed === null ? strip.right : Math.max(strip.x(removed), strip.left);
+  if (removed !== null) paint.text("removed", Math.min(end + 10, strip.right - 50), y + 4);
+  for (let x = Math.round(strip.x(run.overview.started[member])); x < end; x++) {
     const time = strip.timeAt(x);
     if (outages.some(({ from, until }) => from <= time && time < until)) paint.fill(colour.soft, x, y - 0.5, Number(x % 3 === 0), 1);
     else if (isFaulty(name, time)) paint.fill(colour.odd, x, y - 1.5, 1.3, 3);

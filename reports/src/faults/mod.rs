@@ -83,6 +83,11 @@ impl<'a> FaultSpan<'a> {
         }
     }
 
+    /// Whether this is a `delay_threads` step, or its first hold.
+    pub(crate) fn is_of_delays(&self) -> bool {
+        matches!(self.planned, Some(Action::DelayThreads(_)))
+    }
+
     /// Describes the step briefly, for example `kill m2`.
     pub(crate) fn words(&self) -> String {
         if let Some(trigger) = &self.trigger {

@@ -22,6 +22,8 @@ const DIVERGENCES_MAX: usize = 3;
 pub(super) struct Overview<'a> {
     /// When each member was first started, or 0 if it was running before the first record.
     started: Vec<u64>,
+    /// When each member was removed from the cluster.
+    removed: Vec<Option<u64>>,
     steps: Vec<Step<'a>>,
     events: Vec<Event<'a>>,
 }
@@ -66,6 +68,7 @@ impl<'a> Overview<'a> {
                 _ => 0,
             }
         });
+        let removed = recorded.run.roster().removed;
         let mut events = exits(recorded, story);
         events.extend(divergences(recorded, story));
         events.extend(violation(story));
@@ -73,6 +76,11 @@ impl<'a> Overview<'a> {
         events.sort_by_key(|event| event.at);
         Self {
             started: started.collect(),
+            removed: recorded
+                .members
+                .iter()
+                .map(|name| removed.get(name).copied().map(us))
+                .collect(),
             steps: steps(recorded, story),
             events,
         }

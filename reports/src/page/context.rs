@@ -47,13 +47,16 @@ pub(super) fn preceding_events(story: &Story) -> Markup {
         .take(EVENTS_MAX)
         .collect();
     events.sort_by_key(|event| event.at);
+    let frames = context.top_frames();
     html! {
         div.context {
             ol {
                 @for event in events { (row(story, context, event)) }
                 (symptom(context))
             }
-            @if let Some(panic) = context.panics.first() { (trace(panic)) }
+            @if !frames.is_empty() {
+                pre tabindex="0" { @for frame in &frames { (clip(&frame.function)) "  " (clip(&frame.location)) "\n" } }
+            } @else if let Some(panic) = context.panics.first() { (trace(panic)) }
         }
     }
 }

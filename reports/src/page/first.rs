@@ -79,6 +79,9 @@ pub(super) fn steps(story: &Story) -> Markup {
     let crashes = story.crash_lines();
     html! {
         @if story.segments.is_some() && !super::is_overview_first(story) && !crashes.is_empty() { p.small { (clip(&crashes.join(". "))) "." } }
+        @if !story.guarantees.violated.is_empty() {
+            @if let Some(line) = story.faults_line() { p.small { "Faults at that time: " (clip(&line)) "." } }
+        }
         @if let Some(line) = story.observed_line() { p.small { (clip(&line)) "." } }
         @if let Some(line) = story.failed_step_line() { p.small { "The plan's " (clip(&line)) "." } }
     }

@@ -7,7 +7,9 @@ use checker::history::words::{and, count, printable, range, verb};
 use checker::history::{self, AuthRequest, ProcessEvent};
 use checker::known::{Frequency, KnownBug, fixed};
 use checker::run::released;
-use checker::verdict::{CheckReport, Exit, Finding, FindingKind, Guarantee, Judgement, Verdict};
+use checker::verdict::{
+    CheckReport, Exit, Finding, FindingKind, Guarantee, Judgement, Verdict, constant_words,
+};
 use scenarios::bugs;
 
 use super::guarantees::violations;
@@ -15,7 +17,7 @@ use super::own_doing::blame_no_fsync;
 use super::proof::user_of;
 use super::requests::SHORT;
 use super::sentence::{changed, has_corrupt_alarm, leading};
-use super::violation::Violation;
+use super::violation::{Violation, is_different_data};
 use super::{Bug, Proof, Story, event, is_word_at};
 use crate::focus;
 use crate::recorded::Recorded;
@@ -413,6 +415,28 @@ pub(super) fn fix(report: &Report<'_>) -> (String, Vec<Bug>) {
         .chain(possible)
         .chain(fixed);
     (text.join(" "), named.collect())
+}
+
+/// What runs with the same bug have in common: its name if it has one, or else the kind of the headline's violation.
+pub(super) fn identify(report: &Report<'_>, violation: &Violation<'_>) -> String {
+    let Violation { check, finding, .. } = violation;
+    if let Some(issue) = &finding.issue {
+        return issue.clone();
+    }
+    if let [fixed] = &matching_fixed_bugs(report, report.judgement)[..] {
+        return fixed.name.clone();
+    }
+    if is_different_data(check.guarantee, finding) {
+        return check.guarantee.to_string();
+    }
+    let kind = finding.finding_kind().map_or("", FindingKind::name);
+    format!(
+        "{} {kind} {}",
+        check.guarantee,
+        constant_words(&finding.says)
+    )
+    .trim_end()
+    .to_owned()
 }
 
 /// The bugs that the tested store should no longer have, and whose evidence the headline's new violation has.

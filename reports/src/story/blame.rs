@@ -6,7 +6,7 @@
 use checker::history::Request;
 use checker::judge::DefectiveMember;
 use checker::run::Op;
-use checker::verdict::{Finding, Guarantee};
+use checker::verdict::{Finding, Guarantee, Judgement};
 
 use super::DatabaseEvidence;
 use super::guarantees::violations;
@@ -62,7 +62,8 @@ impl Blame {
             members.retain(|member| databases.faulty.contains(member));
             // Files that blame every member do not say whose responses are wrong.
             if members.len() == compared {
-                members.clear();
+                let first = first_outvoted(judgement);
+                members.retain(|member| Some(member) == first.as_ref());
             }
             return Self { members, ..blame };
         } else if guarantee == Guarantee::Durable
@@ -73,6 +74,9 @@ impl Blame {
                 violations(judgement, Guarantee::Converges)
                     .any(|other| other.issue == finding.issue && other.odd.contains(member))
             });
+        } else if is_different_data(guarantee, finding) && finding.odd.is_empty() {
+            let first = first_outvoted(judgement);
+            members.retain(|member| Some(member) == first.as_ref());
         } else {
             members.clear();
         }
@@ -116,6 +120,21 @@ impl Blame {
         self.members.iter().any(|name| name == member)
             && (!self.has_defects() || self.damaged_since(member, at).is_some())
     }
+}
+
+/// The member that contradicted two others before any other pair of members disagreed. If all members differ at the end, it
+/// diverged first.
+pub(super) fn first_outvoted(judgement: &Judgement) -> Option<String> {
+    let findings = violations(judgement, Guarantee::Linearizable);
+    let mut pairs: Vec<_> = findings
+        .filter(|finding| finding.members.len() == 2 && finding.at.is_some())
+        .collect();
+    pairs.sort_by_key(|finding| finding.at);
+    let first = &pairs.first()?.members;
+    let is_other_pair =
+        |finding: &&&Finding| finding.members.iter().any(|member| !first.contains(member));
+    let second = &pairs.iter().find(is_other_pair)?.members;
+    first.iter().find(|member| second.contains(member)).cloned()
 }
 
 /// The members that a finding names, or whose responses it cites. No sentence about it may name another.

@@ -470,7 +470,13 @@ impl Story {
 
     /// Like [`Self::crash_lines`]. A last line counts the crashes of any further groups.
     pub(crate) fn crash_lines_up_to(&self, sentences_max: usize) -> Vec<String> {
-        let mut groups = self.crash_groups();
+        // The final restart of a combination says nothing about an earlier violation.
+        let is_later_cycle = |crash: &Crash| {
+            crash.in_power_cycle && self.since.is_some_and(|since| since < crash.at)
+        };
+        let mut groups = self
+            .crash_groups()
+            .filter(|(_, group)| !is_later_cycle(group[0]));
         let shown = groups.by_ref().take(sentences_max);
         let mut lines: Vec<_> = shown.map(|(sentence, _)| sentence).collect();
         let omitted: usize = groups.map(|(_, group)| group.len()).sum();

@@ -13,7 +13,7 @@ use checker::history::{FaultAction, How, ProcessEvent, ProcessEventKind};
 use checker::verdict::{FindingKind, Guarantee};
 
 use super::crashes::{JUST_AFTER_NS, Locator};
-use super::violation::{Violation, defect_of};
+use super::violation::{Violation, defect_of, is_divergence};
 use super::{Proof, Trigger};
 use crate::clock::moment;
 use crate::faults::FaultSpan;
@@ -21,8 +21,8 @@ use crate::faults::HitEffect;
 use crate::recorded::Recorded;
 use crate::{LogEntry, LogEvent};
 
-/// A fault on a member that is not known to be faulty is mentioned only if it ended this shortly before the violation.
-const RECENT_NS: u64 = 5_000_000_000;
+/// A fault is mentioned only if it ended this shortly before the violation, unless it may have done lasting damage to a faulty member.
+pub(super) const RECENT_NS: u64 = 5_000_000_000;
 
 struct Event {
     member: String,
@@ -45,6 +45,10 @@ pub(super) fn before(
     let since = violation.since?;
     let wrong_response = violation.proof.as_ref().and_then(Proof::wrong_response);
     let is_blamed = !violation.odd.is_empty() || violation.leader.is_some();
+    let guarantee = violation.check.guarantee;
+    let is_lasting = violation.damaged_at.is_some()
+        || is_divergence(guarantee)
+        || matches!(guarantee, Guarantee::Live | Guarantee::Lease);
     let is_concerned = |member: &&&str| match wrong_response {
         // Of several faulty members, the event must be about the one that the proof shows.
         Some(request) if violation.odd.contains(&request.member) => request.member == **member,
@@ -58,7 +62,7 @@ pub(super) fn before(
             last_event(recorded, member, violation, since, logs)
                 .or_else(|| last_cut_link(recorded, member, since))
         })
-        .filter(|event| is_blamed || since.saturating_sub(event.until) <= RECENT_NS)
+        .filter(|event| is_blamed && is_lasting || since.saturating_sub(event.until) <= RECENT_NS)
         .max_by_key(|event| event.from)
         .map(|event| {
             (
@@ -154,6 +158,7 @@ fn last_event(
             let (span, trigger) = spans
                 .iter()
                 .rev()
+                .filter(|span| !span.is_of_delays())
                 .find_map(|span| Some((span, span.trigger.as_ref()?)))?;
             let text = format!(
                 "hit an injected fault at {} ({})",

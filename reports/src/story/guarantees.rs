@@ -37,9 +37,15 @@ pub struct Guarantees {
     /// The number of members with which the cluster started. Only the terminal shows it.
     #[serde(skip)]
     pub(crate) members: Option<u32>,
-    /// For a pass, the faults that landed, other than crashes. Only the terminal shows them.
-    #[serde(skip)]
+    /// The faults other than crashes: all that landed in a pass, or those that were active around a violation.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) landed: Option<String>,
+    /// Equal for the violations that probably have the same cause.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) failure: String,
+    /// Whether members were switched to another release. [`Story::store`] then names both.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) changed_release: bool,
     /// The event that the first sentence of [`Story::about`] names. It precedes the proofs of the headline.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trigger: Option<Trigger>,

@@ -33,6 +33,8 @@ mod observed;
 pub(crate) mod own_doing;
 mod proof;
 mod raft;
+mod recent_faults;
+mod rejections;
 mod requests;
 mod revocation;
 mod sentence;
@@ -167,6 +169,7 @@ impl Story {
         let recorded = Recorded::new(report);
         let judgement = report.judgement;
         let (fix, bugs) = about::fix(report);
+        let plan = effective_plan(report);
         let mut story = Self {
             guarantees: Guarantees::of_records(&recorded),
             fix,
@@ -175,8 +178,12 @@ impl Story {
             requests: report.run.traffic().len() as u64,
             faults: crate::faults::count_landed_since(&recorded.faults, recorded.start),
             took: recorded.end,
-            ..Self::by_verdict(&effective_plan(report), judgement)
+            ..Self::by_verdict(&plan, judgement)
         };
+        story.guarantees.changed_release = plan
+            .swaps
+            .iter()
+            .any(|pin| pin.version != plan.store.version);
         story.not_covered.splice(..0, gaps::of_records(report));
         story
             .not_covered
@@ -185,6 +192,9 @@ impl Story {
             let logs = files.map_or(&[][..], |files| &files.logs);
             story.sentence = sentence::broken(&recorded, &violation);
             about::explain(&mut story, &recorded, &violation, logs);
+            let trigger = story.guarantees.trigger.as_ref();
+            story.guarantees.landed = recent_faults::describe(&recorded, &violation, trigger);
+            story.guarantees.failure = about::identify(report, &violation);
             story
                 .guarantees
                 .differ_from_replay

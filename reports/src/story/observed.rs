@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use checker::history::words::{and, count, verb};
 use checker::history::{EffectKind, FaultAction, Phase, ProcessEventKind, Request, Response};
 use checker::run::Op;
+use checker::verdict::Verdict;
 
 use super::Story;
 use crate::clock::moment;
@@ -22,6 +23,7 @@ pub(super) fn of(recorded: &Recorded<'_>) -> Vec<String> {
     sentences.extend(elections(recorded));
     sentences.extend(catching_up(recorded));
     sentences.extend(lost_leases(recorded));
+    sentences.extend(super::rejections::of(recorded));
     sentences
 }
 
@@ -186,10 +188,10 @@ fn has_expired_while_renewed(ops: &[&Op<'_>]) -> bool {
 }
 
 impl Story {
-    /// Names the faults of a run that passed, other than crashes.
+    /// Names the faults other than crashes: all of a run that passed, or those around a violation.
     pub(crate) fn faults_line(&self) -> Option<String> {
         match self.segments {
-            Some(2..) => None,
+            Some(2..) if self.verdict == Verdict::Holds => None,
             _ => self.guarantees.landed.clone(),
         }
     }

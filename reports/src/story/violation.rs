@@ -11,7 +11,8 @@ use checker::judge::DefectiveMember;
 use checker::verdict::{CheckReport, Finding, FindingKind, Guarantee, Verdict};
 use scenarios::bugs;
 
-use super::blame::involved_members;
+use super::blame::{first_outvoted, involved_members};
+use super::context::last_write;
 use super::counterexample::Counterexample;
 use super::revocation::Revocation;
 use super::{Blame, DatabaseEvidence, Proof, proof, sentence};
@@ -106,6 +107,30 @@ impl<'a> Violation<'a> {
         }
         Some(violation)
     }
+
+    /// The proof that a summary shows first.
+    pub(super) fn first_proof(&self) -> Option<&Proof> {
+        match &self.counterexample {
+            Some(counterexample) if counterexample.is_first => Some(&counterexample.proof),
+            _ => self.proof.as_ref(),
+        }
+    }
+
+    /// When the trouble began. An outage is reported only after a long wait, so it begins within a second of the last acknowledged write.
+    pub(super) fn onset(&self, recorded: &Recorded<'_>) -> Option<u64> {
+        let seen = self.damaged_at.or(self.since).or(self.finding.at)?;
+        if self.check.guarantee != Guarantee::Live {
+            return Some(seen);
+        }
+        let mut members = recorded.members.clone();
+        members.retain(|member| {
+            self.members.is_empty() || self.members.iter().any(|name| name == member)
+        });
+        Some(
+            last_write(recorded, &members, seen)
+                .map_or(seen, |write| seen.min(write.at + 1_000_000_000)),
+        )
+    }
 }
 
 /// The finding of the first screen's first proof, on which the timeline opens.
@@ -157,11 +182,13 @@ fn plainest_form<'a>(
     leading: &'a Finding,
 ) -> &'a Finding {
     let defects = DefectiveMember::all_of(recorded.report.judgement);
+    let first_damaged = defects.first().map(|defect| defect.member.clone());
+    let first_damaged = first_damaged.or_else(|| first_outvoted(recorded.report.judgement));
     let omits_first_damaged = |other: &Finding| {
         leading.odd.is_empty()
-            && defects
-                .first()
-                .is_some_and(|first| !involved_members(recorded, other).contains(&first.member))
+            && first_damaged
+                .as_ref()
+                .is_some_and(|first| !involved_members(recorded, other).contains(first))
     };
     check
         .findings

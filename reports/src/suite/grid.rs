@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use maud::{Markup, html};
 use scenarios::combination::{Combination, Nemesis, Workload, nemeses, workloads};
 
-use super::{Cell, Outcome, Suite, log, page};
+use super::{Cell, Outcome, Suite, log, page, rows};
 use crate::Text;
 
 /// The results on one store.
@@ -36,8 +36,9 @@ pub(super) fn grids(suite: &Suite) -> impl Iterator<Item = Grid<'_>> {
 }
 
 /// The label of a cell in the grid.
-fn word(outcome: Outcome) -> &'static str {
-    match outcome {
+fn word(cell: &Cell) -> &'static str {
+    match cell.outcome {
+        _ if cell.runs.is_empty() => "",
         Outcome::New => "violated",
         Outcome::Failed | Outcome::Absent => "failed",
         Outcome::Undecided => "inconclusive",
@@ -90,11 +91,29 @@ impl<'a> Grid<'a> {
             .then(|| format!("Stages and failpoints not reached on {store}: {names}."))
     }
 
+    fn cells(&self) -> impl Iterator<Item = &'a Cell> {
+        self.rows
+            .iter()
+            .flat_map(|row| &row.cells)
+            .flatten()
+            .copied()
+    }
+
+    /// Each reason for skipping cells, after the cells' name or number.
+    fn describe_skipped(&self) -> Vec<String> {
+        let pairs = self
+            .cells()
+            .filter_map(|cell| Some((cell.scenario.as_str(), cell.skip_reason()?)));
+        let groups = rows::group_by_reason(pairs, 1).into_iter();
+        groups
+            .map(|(reason, names)| format!("{names} ({reason})"))
+            .collect()
+    }
+
     pub(super) fn html(&self) -> Markup {
         html! {
             section.grid {
                 h2 { "Nemeses and workloads on " (self.store) }
-                @if let Some(unreached) = self.describe_unreached() { p.note { (unreached) } }
                 div.scrolls tabindex="0" role="group" aria-label={ "Results on " (self.store) } {
                     table {
                         thead {
@@ -108,6 +127,9 @@ impl<'a> Grid<'a> {
                         tbody { @for row in &self.rows { (self.row_html(row)) } }
                     }
                 }
+                @for line in self.describe_skipped() { p.small { "Skipped: " (line) "." } }
+                @if self.cells().any(|cell| cell.runs.is_empty()) { p.small { "The empty cells were not started." } }
+                @if let Some(unreached) = self.describe_unreached() { p.note { (unreached) } }
             }
         }
     }
@@ -117,7 +139,7 @@ impl<'a> Grid<'a> {
             tr {
                 th scope="row" title=(row.nemesis.about) { (row.nemesis.name) span { (row.nemesis.about) } }
                 @for cell in &row.cells {
-                    td { @if let Some(cell) = cell { (page::mark(cell, self.store, word(cell.outcome))) } }
+                    td { @if let Some(cell) = cell { (page::mark(cell, self.store, word(cell))) } }
                 }
             }
         }
@@ -126,9 +148,10 @@ impl<'a> Grid<'a> {
     /// A line for each nemesis with mixed results. The others are only named.
     fn write(&self, text: &mut Text<'_>) {
         text.line(&format!("Nemeses and workloads on {}:", self.store));
-        let (uniform, mixed): (Vec<_>, Vec<_>) = self
-            .rows
-            .iter()
+        let (unstarted, started): (Vec<_>, Vec<_>) =
+            self.rows.iter().partition(|row| row.is_unstarted());
+        let (uniform, mixed): (Vec<_>, Vec<_>) = started
+            .into_iter()
             .partition(|row| row.is_always(Outcome::Passed) || row.is_always(Outcome::NotRun));
         let names = self.workloads.iter().map(|workload| workload.name.as_str());
         if !mixed.is_empty() {
@@ -136,7 +159,10 @@ impl<'a> Grid<'a> {
         }
         for row in mixed {
             let marks = row.cells.iter();
-            let marks = marks.map(|cell| cell.map_or("", |cell| cell.outcome.mark()));
+            let marks = marks.map(|cell| match cell {
+                Some(cell) if !cell.runs.is_empty() => cell.outcome.mark(),
+                _ => "",
+            });
             text.line(&self.text_line(row.nemesis.name, marks));
         }
         for (label, outcome) in [
@@ -148,6 +174,13 @@ impl<'a> Grid<'a> {
             if !names.is_empty() {
                 text.row(label, &names.join(", "));
             }
+        }
+        for line in self.describe_skipped() {
+            text.row("Skipped", &line);
+        }
+        if !unstarted.is_empty() {
+            let names: Vec<_> = unstarted.iter().map(|row| row.nemesis.name).collect();
+            text.row("Not started", &names.join(", "));
         }
         if !self.unreached.is_empty() {
             text.row("Not reached", &self.unreached.join(", "));
@@ -168,7 +201,11 @@ impl<'a> Grid<'a> {
 impl GridRow<'_> {
     fn is_always(&self, outcome: Outcome) -> bool {
         let mut cells = self.cells.iter().flatten();
-        cells.all(|cell| cell.outcome == outcome)
+        cells.all(|cell| cell.outcome == outcome && !cell.runs.is_empty())
+    }
+
+    fn is_unstarted(&self) -> bool {
+        self.cells.iter().flatten().all(|cell| cell.runs.is_empty())
     }
 }
 
@@ -177,6 +214,7 @@ fn unreached<'a>(cells: &[(Combination, &'a Cell)]) -> Vec<&'a str> {
     let stories: Vec<_> = runs.filter_map(|run| run.story.as_ref()).collect();
     let planned = cells
         .iter()
+        .filter(|(_, cell)| !cell.runs.is_empty())
         .flat_map(|(combination, _)| combination.stages());
     let missed = stories.iter().flat_map(|story| &story.guarantees.missed);
     let mut names: BTreeSet<&str> = planned.map(|stage| stage.name).collect();

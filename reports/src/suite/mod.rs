@@ -305,6 +305,14 @@ impl Cell {
         (all > 1).then(|| format!("{} of {all} runs", alike.count()))
     }
 
+    /// Why the scenario cannot run here. `None` if it ran, or if the job ended before its turn.
+    fn skip_reason(&self) -> Option<&str> {
+        let run = self
+            .deciding()
+            .filter(|run| run.outcome == Outcome::NotRun)?;
+        Some(run.summary.trim_end_matches('.'))
+    }
+
     /// What any of the runs did not check.
     fn not_checked(&self) -> BTreeSet<&str> {
         let notes = self.runs.iter().flat_map(|run| {
@@ -440,6 +448,14 @@ impl Suite {
                 ..
             }) => format!("{noun} of shard {shard} (the whole suite has {cells})"),
             _ => noun.into(),
+        }
+    }
+
+    /// The name of a cell's store, with the release from which its deciding run was upgraded.
+    fn store_of<'s>(&'s self, cell: &'s Cell) -> &'s str {
+        match cell.deciding().and_then(|run| run.story.as_ref()) {
+            Some(story) if story.guarantees.changed_release => &story.store,
+            _ => &self.stores[cell.store].name,
         }
     }
 

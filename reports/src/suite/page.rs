@@ -1,9 +1,10 @@
-//! Renders a suite's `index.html`: unexpected results first, then the grid of nemeses, and a table of the other scenarios by store.
+//! Renders a suite's `index.html`: the grid of nemeses, then the unexpected results by bug, and a table of the other scenarios by store.
 
+use checker::history::words::count;
 use maud::{Markup, html};
 
 use super::rows::{self, Row};
-use super::{Cell, Outcome, Suite, grid};
+use super::{Cell, Outcome, Run, Suite, grid};
 use crate::document::{self, Document, report};
 use crate::page::describe;
 
@@ -39,9 +40,9 @@ pub fn html(suite: &Suite) -> String {
             }
             p.note { (rows::coverage(suite)) }
             @for problem in suite.all_problems() { p.note { (problem.message) } }
-            @for (title, dir) in suite.findings() { (finding(suite, title, dir)) }
-            @for cell in suite.surprises() { (surprise(suite, cell)) }
             @for grid in &grids { (grid.html()) }
+            @for (title, dir) in suite.findings() { (finding(suite, title, dir)) }
+            @for cells in surprises_by_bug(suite) { (surprise(suite, cells[0], &cells[1..])) }
             (known_bugs(suite))
             @for exit in rows::allowed_exits(suite) { p.note { "Allowed exit in " (exit) } }
             (not_covered(suite))
@@ -100,28 +101,61 @@ fn finding(suite: &Suite, title: &str, dir: Option<&str>) -> Markup {
     }
 }
 
-fn surprise(suite: &Suite, cell: &Cell) -> Markup {
+/// The cells with unexpected results, in groups that probably have the same cause.
+fn surprises_by_bug(suite: &Suite) -> Vec<Vec<&Cell>> {
+    fn failure(cell: &Cell) -> Option<&str> {
+        let failure = &cell.deciding()?.violation()?.guarantees.failure;
+        (!failure.is_empty()).then_some(failure)
+    }
+    let mut groups: Vec<Vec<&Cell>> = Vec::new();
+    for cell in suite.surprises() {
+        let own = failure(cell);
+        match groups
+            .iter_mut()
+            .find(|group| own.is_some() && failure(group[0]) == own)
+        {
+            Some(group) => group.push(cell),
+            None => groups.push(vec![cell]),
+        }
+    }
+    groups
+}
+
+/// Links a cell's name and headline to its report.
+fn linked_heading(suite: &Suite, cell: &Cell, run: &Run) -> Markup {
+    let (sentence, _) = rows::describe(run);
+    let heading = html! { (cell.scenario) " on " (suite.store_of(cell)) ": " (sentence.trim_end_matches('.')) };
+    html! {
+        @match &run.dir {
+            Some(dir) => { a href=(report(dir)) { (heading) } }
+            None => { (heading) }
+        }
+    }
+}
+
+fn surprise(suite: &Suite, cell: &Cell, alike: &[&Cell]) -> Markup {
     let Some(run) = cell.deciding() else {
         return html! {};
     };
-    let (sentence, _) = rows::describe(run);
-    let heading = html! {
-        (cell.scenario) " on " (suite.stores[cell.store].name) ": " (sentence.trim_end_matches('.'))
-    };
     html! {
         section.surprise {
-            h2 {
-                @match &run.dir {
-                    Some(dir) => { a href=(report(dir)) { (heading) } }
-                    None => { (heading) }
-                }
-            }
+            h2 { (linked_heading(suite, cell, run)) }
             @if !run.broken.is_empty() { p.odd { (run.violated()) } }
             @if let Some(story) = run.violation() {
                 p { (describe(story, &story.fix)) " " (describe(story, &story.about)) }
             }
             @if let Some(command) = &suite.command_for(cell) { (document::command(command)) }
             @if let Some(often) = cell.often() { p.small { "This happened in " (often) "." } }
+            @if !alike.is_empty() {
+                details.names open {
+                    summary { "Probably the same bug, in " (count(alike.len(), "more scenario")) }
+                    ul {
+                        @for other in alike {
+                            @if let Some(run) = other.deciding() { li { (linked_heading(suite, other, run)) } }
+                        }
+                    }
+                }
+            }
         }
     }
 }
@@ -189,11 +223,17 @@ pub(super) fn mark(cell: &Cell, store: &str, mark: &str) -> Markup {
         _ if outcome.is_surprise() => "run surprising",
         Outcome::Known => "run known",
         Outcome::Undecided => "run inconclusive",
-        _ => "run",
+        Outcome::NotRun if cell.runs.is_empty() => "run unstarted",
+        Outcome::NotRun => "run skipped",
+        _ => "run passed",
     };
     let often = cell.how_often();
     let mut label = format!("{} on {store} {}{often}", cell.scenario, outcome.words());
-    if outcome == Outcome::Known {
+    if cell.runs.is_empty() {
+        label = format!("{} on {store} was not started", cell.scenario);
+    } else if let Some(reason) = cell.skip_reason() {
+        label += &format!(": {reason}");
+    } else if outcome == Outcome::Known {
         let bugs: Vec<_> = cell.bugs.iter().map(|bug| bug.name.as_str()).collect();
         label += &format!(": {}", bugs.join(", "));
     }

@@ -285,7 +285,7 @@ fn unchecked_parts(suite: &Suite) -> impl Iterator<Item = (&str, &str)> {
 pub(super) fn not_checked<'a>(
     notes: impl Iterator<Item = (&'a str, &'a str)>,
 ) -> impl Iterator<Item = String> {
-    let groups = group_by_reason(notes).into_iter();
+    let groups = group_by_reason(notes, NAMES_MAX).into_iter();
     groups.map(|(note, names)| format!("Not checked in {names}: {note}."))
 }
 
@@ -294,11 +294,15 @@ pub(super) fn reasons(suite: &Suite, outcome: Outcome) -> Vec<(&str, String)> {
     let cells = suite.cells.iter().filter(|cell| cell.outcome == outcome);
     group_by_reason(
         cells.filter_map(|cell| Some((cell.scenario.as_str(), cell.deciding()?.summary.as_str()))),
+        NAMES_MAX,
     )
 }
 
 /// Groups pairs of a scenario and a reason. Returns each reason with its scenarios' names, or their number.
-fn group_by_reason<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<(&'a str, String)> {
+pub(super) fn group_by_reason<'a>(
+    pairs: impl Iterator<Item = (&'a str, &'a str)>,
+    names_max: usize,
+) -> Vec<(&'a str, String)> {
     let mut reasons: Vec<(&str, BTreeSet<&str>)> = Vec::new();
     let mut places = HashMap::new();
     for (scenario, reason) in pairs {
@@ -309,7 +313,7 @@ fn group_by_reason<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<(
         reasons[place].1.insert(scenario);
     }
     let sections = reasons.into_iter().map(|(why, names)| match names.len() {
-        0..=NAMES_MAX => (why, Vec::from_iter(names).join(", ")),
+        few if few <= names_max => (why, Vec::from_iter(names).join(", ")),
         more => (why, count(more, "scenario")),
     });
     sections.collect()

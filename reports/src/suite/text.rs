@@ -89,8 +89,9 @@ fn add_cell(log: &mut Log, suite: &Suite, cell: &Cell, place: &str) {
     if let Some(story) = run.violation() {
         log.row("", &story.fix);
         log.row("Details", &story.about);
+        log.row("Faults", &story.faults_line().unwrap_or_default());
     }
-    let store = &suite.stores[cell.store].name;
+    let store = suite.store_of(cell);
     log.row(
         "Scenario",
         &format!("{} on {store}{}", cell.scenario, cell.how_often()),
@@ -133,7 +134,7 @@ pub fn known_bugs_text(suite: &Suite, place: &str) -> String {
         if let Some(run) = cell.deciding().filter(|run| run.planted.is_none())
             && let Some(story) = run.violation().filter(|story| !story.bugs.is_empty())
         {
-            let store = &suite.stores[cell.store].name;
+            let store = suite.store_of(cell);
             text.paragraph("", &format!("{} failed on {store}:", cell.scenario));
             text.paragraph("  ", &story.fix);
             text.end();

@@ -106,11 +106,40 @@ pub struct Support<'a> {
     pub has_catch_up_flag: bool,
 }
 
+/// Names in Jepsen's tests, each with what to do instead.
+#[rustfmt::skip]
+const JEPSEN_NEMESES: [(&str, &str); 5] = [
+    ("all",     "gauntlet ci --suite explore runs every nemesis"),
+    ("none",    "gauntlet run steady sends traffic without faults"),
+    ("admin",   "pass --nemesis compact,defrag"),
+    ("member",  "pass --nemesis membership"),
+    ("corrupt", "no nemesis corrupts files, but the scenario flipped-bit and the step damage_files do"),
+];
+
+#[rustfmt::skip]
+const JEPSEN_WORKLOADS: [(&str, &str); 9] = [
+    ("register",      "pass --workload kv"),
+    ("wr",            "pass --workload kv"),
+    ("set",           "pass --workload appends"),
+    ("append",        "pass --workload appends"),
+    ("lock",          "pass --workload locks"),
+    ("lock-set",      "pass --workload locks"),
+    ("lock-etcd-set", "pass --workload locks"),
+    ("watch",         "pass --workload watches"),
+    ("all",           "gauntlet ci --suite explore runs every workload"),
+];
+
+fn equivalent(table: &[(&str, &str)], name: &str) -> Option<String> {
+    let (_, advice) = table.iter().find(|(other, _)| *other == name)?;
+    Some(format!("; {advice}"))
+}
+
 impl Nemesis {
     pub fn find(name: &str) -> Result<&'static Self, String> {
         let found = nemeses().iter().find(|nemesis| nemesis.name == name);
         found.ok_or_else(|| {
-            let hint = suggest(name, nemeses().iter().map(|nemesis| nemesis.name));
+            let names = nemeses().iter().map(|nemesis| nemesis.name);
+            let hint = equivalent(&JEPSEN_NEMESES, name).unwrap_or_else(|| suggest(name, names));
             format!("unknown nemesis {name:?}{hint}")
         })
     }
@@ -181,7 +210,8 @@ impl Workload {
         let found = workloads().iter().find(|workload| workload.name == name);
         found.ok_or_else(|| {
             let names = workloads().iter().map(|workload| workload.name.as_str());
-            format!("unknown workload {name:?}{}", suggest(name, names))
+            let hint = equivalent(&JEPSEN_WORKLOADS, name).unwrap_or_else(|| suggest(name, names));
+            format!("unknown workload {name:?}{hint}")
         })
     }
 }

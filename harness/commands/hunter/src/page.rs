@@ -48,6 +48,13 @@ pub(crate) fn command_section(command: &str) -> String {
     )
 }
 
+pub(crate) fn attached_command_section(command: &str) -> String {
+    format!(
+        "With gauntlet, beside the run's `report.html`, which has the plan:\n\n```sh\n{}\n```\n",
+        printable(command)
+    )
+}
+
 /// Builds a page from a finding, and the Markdown of its sections on how to reproduce it and on what was expected.
 pub(crate) fn render(finding: &HuntFinding, reproduction: &str, expected: &str) -> String {
     let is_etcd = Launch::of(&finding.store) == Some(Launch::Etcd);

@@ -202,7 +202,9 @@ impl Variation {
 
     pub(super) fn apply<'a>(&'a self, mut cell: Cell<'a>) -> Cell<'a> {
         cell.seed = cell.seed.wrapping_add(self.seed_offset);
+        // A bug is planted only in the store under test.
         if let Some(mixed) = &self.mixed
+            && cell.bug.is_none()
             && Stream::new(cell.seed, "mixed releases").below(MIXED_ONE_IN) == 0
         {
             cell.scenario = mixed;

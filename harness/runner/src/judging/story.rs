@@ -69,7 +69,7 @@ pub(super) fn read(
     {
         story.raft = super::raft_states::read(run_of(dir).unwrap_or(dir), report.run);
     }
-    if story.verdict == Verdict::Violated {
+    if report.judgement.broken().next().is_some() {
         story = Story {
             files: story.files,
             raft: story.raft,

@@ -8,7 +8,7 @@ use checker::verdict::Guarantee;
 
 use super::{ContextEvent, Focus, Relevance, SECOND};
 use crate::recorded::Recorded;
-use crate::{LogEntry, LogEvent, LogLevel, clip, clock};
+use crate::{LogEntry, LogEvent, LogLevel, StackFrame, clip, clock};
 
 /// Parts of the source locations or messages of the warnings that follow any restart, partition or overload.
 const ROUTINE: [&str; 16] = [
@@ -233,6 +233,18 @@ pub(super) fn is_off_topic(event: &ContextEvent, guarantee: Guarantee, is_known_
         Some(LogLevel::Error) => !is_on_topic && is_known_bug,
         _ => false,
     }
+}
+
+/// Whether an event adds nothing to the frames of a crash: it repeats the panic, or is a purge and the crash is not about the WAL.
+pub(super) fn is_superseded_by(frames: &[StackFrame], event: &ContextEvent) -> bool {
+    let is_purge = event
+        .caller
+        .as_ref()
+        .is_some_and(|caller| caller.contains("purge.go"));
+    let is_about_wal = frames
+        .iter()
+        .any(|frame| frame.function.to_lowercase().contains("wal"));
+    !frames.is_empty() && (event.level == Some(LogLevel::Fatal) || is_purge && !is_about_wal)
 }
 
 fn mentions(entry: &LogEntry, parts: &[&str]) -> bool {

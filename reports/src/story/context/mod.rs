@@ -2,6 +2,7 @@
 //!
 //! Everything here is an observation from the run's records and files. The known-bug list is not used.
 
+mod frames;
 mod logged;
 mod records;
 
@@ -11,10 +12,11 @@ use checker::verdict::{FindingKind, Guarantee};
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::logged::shorten_paths;
+pub(super) use self::records::last_write;
 use super::violation::Violation;
 use super::{DatabaseEvidence, Story};
 use crate::recorded::Recorded;
-use crate::{LogEntry, LogLevel, MemberFiles, Report, StackGroup};
+use crate::{LogEntry, LogLevel, MemberFiles, Report, StackFrame, StackGroup};
 
 const SECOND: u64 = 1_000_000_000;
 /// The number of events that the report shows without a click, and the number that it has in all.
@@ -84,6 +86,14 @@ pub enum Relevance {
 }
 
 impl Context {
+    /// The innermost frames in etcd's own code of the crash that is nearest to the violation.
+    pub(crate) fn top_frames(&self) -> Vec<StackFrame> {
+        self.panics
+            .first()
+            .map(|panic| frames::of_etcd(panic.split_fields().1))
+            .unwrap_or_default()
+    }
+
     /// The events to show at once and the remaining events, both in the order of time.
     pub(crate) fn split_events(&self) -> [Vec<&ContextEvent>; 2] {
         let first = self.events.iter().take(PROMINENT_MAX);
@@ -176,8 +186,10 @@ impl Story {
         files: &MemberFiles,
     ) {
         let mut context = describe(recorded, violation, files);
+        let frames = context.top_frames();
         for event in &mut context.events {
             event.is_only_for_report = self.tells(event)
+                || logged::is_superseded_by(&frames, event)
                 || logged::is_off_topic(
                     event,
                     violation.check.guarantee,
@@ -221,7 +233,7 @@ fn describe(recorded: &Recorded<'_>, violation: &Violation<'_>, files: &MemberFi
     let statuses = records::nearest_statuses(recorded, &focus);
     let mut events = records::events(recorded, &focus, &files.logs);
     events.extend(records::alarm_differences(&statuses));
-    events.extend(records::holds(recorded, &focus));
+    events.extend(records::holds(recorded, &focus, violation.first_proof()));
     events.extend(last_write);
     events.extend(logged::events(recorded, &focus, &files.logs));
     if violation.crash_window.is_some() {

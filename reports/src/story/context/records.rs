@@ -1,11 +1,12 @@
 //! The part of a violation's context that the harness recorded: faults, restarts and Status responses.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use checker::history::action_traits::{Role, Touches};
 use checker::history::words::{and, verb};
 use checker::history::{
-    FaultAction, ProcessEvent, ProcessEventKind, Request, Response, StatusResponse,
+    FaultAction, HeldThread, ProcessEvent, ProcessEventKind, Request, Response, StatusResponse,
 };
 use checker::run::Class;
 use scenarios::plan::{Act, Action};
@@ -13,8 +14,8 @@ use scenarios::plan::{Act, Action};
 use super::{ContextEvent, Focus, Relevance};
 use crate::faults::FaultSpan;
 use crate::recorded::Recorded;
-use crate::story::event::effect_at_start;
-use crate::{LogEntry, clip, clock};
+use crate::story::event::{RECENT_NS, effect_at_start};
+use crate::{LogEntry, Proof, clip, clock};
 
 /// Earlier repetitions of an event are routine.
 const REPETITIONS_MAX: usize = 2;
@@ -58,13 +59,31 @@ pub(super) fn events(
     events
 }
 
-/// The lines at which the faulty members' threads were last held.
-pub(super) fn holds(recorded: &Recorded<'_>, focus: &Focus<'_>) -> Vec<ContextEvent> {
-    recorded
-        .run
-        .holds_before(focus.onset)
+/// The longest holds of the faulty members' threads during the requests that prove the violation, or else just before it.
+pub(super) fn holds(
+    recorded: &Recorded<'_>,
+    focus: &Focus<'_>,
+    proof: Option<&Proof>,
+) -> Vec<ContextEvent> {
+    let requests = || proof.iter().flat_map(|proof| &proof.requests);
+    let is_during_proof = |held: &HeldThread| {
+        requests().any(|request| {
+            held.at <= request.until.unwrap_or(request.from) && request.from <= held.until
+        })
+    };
+    let ends = requests().map(|request| request.until.unwrap_or(request.from));
+    let mut holds: Vec<_> = ends
+        .flat_map(|end| recorded.run.holds_before(end))
+        .collect();
+    holds.retain(|held| is_during_proof(held) && focus.includes(&held.member));
+    holds.sort_by_key(|held| (Reverse(held.until.saturating_sub(held.at)), held.at));
+    holds.dedup_by_key(|held| held.at);
+    if holds.is_empty() {
+        holds = recorded.run.holds_before(focus.onset);
+        holds.retain(|held| focus.includes(&held.member));
+    }
+    holds
         .into_iter()
-        .filter(|held| focus.includes(&held.member))
         .take(HOLDS_MAX)
         .map(|held| {
             let millis = held.until.saturating_sub(held.at).div_ceil(1_000_000);
@@ -135,7 +154,8 @@ fn step(recorded: &Recorded<'_>, span: &FaultSpan<'_>, focus: &Focus<'_>) -> Opt
         }
     };
     let is_target = span.targets.iter().any(|target| focus.includes(target));
-    let relevance = if is_target && span.trigger.is_some() {
+    let is_recent = focus.onset.saturating_sub(span.until) <= RECENT_NS && !span.is_of_delays();
+    let relevance = if is_target && is_recent && span.trigger.is_some() {
         Relevance::Severe
     } else if is_target
         || (span.from..=span.until).contains(&focus.onset)
@@ -285,7 +305,7 @@ fn restarts(
 }
 
 /// The last put that one of `members` acknowledged before `at`.
-pub(super) fn last_write(
+pub(in crate::story) fn last_write(
     recorded: &Recorded<'_>,
     members: &[&str],
     at: u64,

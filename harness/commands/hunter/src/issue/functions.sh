@@ -252,6 +252,21 @@ run_watcher() {
   until [[ -e finished ]] || is_gone $$; do [[ -e m$1.starts ]] && serves $1 && limit=10 watch_from $1 $next; sleep 0.1; done
 }
 
+# Opens watches from a past revision, and requests progress at once. No event may follow a notification that covers it.
+check_progress() {
+  local n round line progress revision
+  for ((round = 0; round < 3; round++)); do
+    for n in "${voters[@]}"; do
+      must ask $n kv/put '{"key":"AQ=="}'; field revision; revision=$found progress=0
+      while read -r line; do
+        [[ $line = *'"header"'* && ! $line =~ \"(events|created|canceled)\" ]] && response=$line && field revision && progress=$found
+        [[ $line = *'"mod_revision":"'$revision'"'* ]] && ((progress >= revision)) &&
+          reproduced "a watch on m$n received progress to revision $progress, and then the event of revision $revision"
+      done < <(limit=0.5 post $n watch '{"create_request":{"key":"AQ==","start_revision":'$revision'}} {"progress_request":{}}')
+    done
+  done
+}
+
 # Ends the script if a member has exited by itself. Failures of the machine or the configuration are not crashes.
 check_exits() {
   local n line

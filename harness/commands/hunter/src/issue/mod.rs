@@ -11,18 +11,18 @@ use std::time::Instant;
 
 use checker::history::words::printable;
 use checker::run::{About, Recorded, Run};
-use checker::verdict::{Guarantee, Judgement};
+use checker::verdict::{Finding, FindingKind, Guarantee, Judgement};
 use reports::Story;
 use runner::campaign::odds::HitCount;
 use runner::crash::KEPT_STATE;
 use runner::judging::Symptoms;
 use runner::run::run_dir::write_whole;
-use scenarios::plan::Plan;
+use scenarios::plan::{Plan, StoreKind, StorePin};
 
 use self::script::{HEAD_STARTS, Script, omissions};
 pub use self::trial::ScriptRuns;
 use crate::find::{HuntFinding, ReproductionRate};
-use crate::page::{GUARANTEES, RUN_WITH_CURL, command_section, render, text_block};
+use crate::page::{GUARANTEES, RUN_WITH_CURL, attached_command_section, render, text_block};
 use crate::sign::Sighting;
 
 /// The names of the page and the script in a run directory.
@@ -32,9 +32,27 @@ pub const SCRIPT: &str = "reproduce.sh";
 /// The most omitted steps that a page describes.
 const OMISSIONS_MAX: usize = 20;
 
+/// The most lines that explain one finding.
+const DETAILS_MAX: usize = 3;
+
 /// The script for a plan that violated these guarantees. The error says why the plan cannot have one.
 pub fn script_of(plan: &Plan, violated: &[Guarantee]) -> Result<String, &'static str> {
-    Script::of(plan, violated, HEAD_STARTS[0]).map(|script| script.text)
+    Script::of(plan, violated, &[], HEAD_STARTS[0]).map(|script| script.text)
+}
+
+/// Names a store for readers on other machines. A binary's path would tell them nothing.
+#[doc(hidden)]
+pub fn describe_store(store: &StorePin) -> String {
+    match store.kind {
+        StoreKind::Etcd if !store.spec.starts_with("etcd@") => {
+            let digest: String = store.sha256.chars().take(12).collect();
+            printable(&format!(
+                "a build of etcd {} (SHA-256 {digest}…)",
+                store.version
+            ))
+        }
+        _ => store.spec.clone(),
+    }
 }
 
 /// A failed run, and the script that reproduces it.
@@ -42,6 +60,8 @@ pub struct Issue<'a> {
     plan: &'a Plan,
     finding: HuntFinding,
     violated: Vec<Guarantee>,
+    /// The kinds of the findings. The script must look for one of them.
+    kinds: Vec<FindingKind>,
     script: Result<(String, ScriptRuns), &'static str>,
 }
 
@@ -82,18 +102,35 @@ impl<'a> Issue<'a> {
                 .broken()
                 .any(|guarantee| guarantee == check.guarantee)
         });
-        let summaries = checks.map(|check| format!("{}: {}", check.guarantee, check.summary));
+        let mut summaries = Vec::new();
+        for check in checks {
+            // A check's summary can be about another of its findings.
+            if let Some(first) = check.findings.first() {
+                summaries.push(format!("{}: {}", check.guarantee, first.title));
+                summaries.extend(
+                    first
+                        .explanation
+                        .iter()
+                        .take(DETAILS_MAX)
+                        .map(|line| format!("  {line}")),
+                );
+            }
+        }
         let about = story
             .about
             .split_inclusive(". ")
             .map(|sentence| sentence.trim_end().to_owned());
         finding.explanation = about.chain(summaries).collect();
         let violated = Vec::from_iter(judgement.broken());
-        let script = script_of(plan, &violated).map(|text| (text, ScriptRuns::default()));
+        let findings = judgement.checks.iter().flat_map(|check| &check.findings);
+        let kinds: Vec<_> = findings.filter_map(Finding::finding_kind).collect();
+        let script = Script::of(plan, &violated, &kinds, HEAD_STARTS[0]);
+        let script = script.map(|script| (script.text, ScriptRuns::default()));
         Self {
             plan,
             finding,
             violated,
+            kinds,
             script,
         }
     }
@@ -102,17 +139,18 @@ impl<'a> Issue<'a> {
     pub fn try_script(&mut self, etcd: &Path, deadline: Instant) -> anyhow::Result<()> {
         let scripts = HEAD_STARTS
             .into_iter()
-            .flat_map(|time| Script::of(self.plan, &self.violated, time));
+            .flat_map(|time| Script::of(self.plan, &self.violated, &self.kinds, time));
         let mut scripts = Vec::from_iter(scripts);
         scripts.dedup_by(|a, b| a.text == b.text);
         for (index, script) in scripts.into_iter().enumerate() {
             let runs = ScriptRuns::measure(&script, etcd, deadline)?;
             let has_reproduced = runs.reproduced > 0;
-            if index == 0 || has_reproduced {
-                self.script = Ok((script.text, runs));
-            }
             if has_reproduced {
+                self.script = Ok((script.into_proven_text(), runs));
                 break;
+            }
+            if index == 0 {
+                self.script = Ok((script.text, runs));
             }
         }
         Ok(())
@@ -132,7 +170,7 @@ impl<'a> Issue<'a> {
     }
 
     /// Writes the page and the script. `rate` is the plan's reproduction rate, `summary` describes the plan in
-    /// Markdown, and `command` reruns it.
+    /// Markdown, and `command` reruns it from the run's `report.html`.
     pub fn write(
         &self,
         dir: &Path,
@@ -142,7 +180,7 @@ impl<'a> Issue<'a> {
     ) -> anyhow::Result<()> {
         let mut finding = self.finding.clone();
         finding.tried = vec![ReproductionRate {
-            store: finding.store.clone(),
+            store: describe_store(self.plan.tested_store()),
             shown: rate.shown,
             runs: rate.runs,
         }];
@@ -154,7 +192,7 @@ impl<'a> Issue<'a> {
             } else {
                 kept_state
             },
-            command_section(command)
+            attached_command_section(command)
         );
         let mut expected = format!("These guarantees hold (see {GUARANTEES}):\n");
         for guarantee in &self.violated {

@@ -4,7 +4,7 @@
 //!
 //! The script needs etcd, curl, bash 4.2, coreutils and grep. `ETCD` chooses the binary, and `PORT` the first port. It
 //! exits with 1 if it reproduced the failure, and with 0 if it did not. It exits with 2 if it could not run, or if it
-//! omitted steps and found nothing.
+//! omitted steps, found nothing, and has never been seen to reproduce the failure without them.
 //!
 //! curl is slower than gauntlet's clients, and the checks are simpler (see `checks`), so the script can miss a failure.
 //! It cannot inject faults into etcd's functions, the disk or the network, use TLS, or switch releases. It also omits
@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use checker::verdict::Guarantee;
+use checker::verdict::{FindingKind, Guarantee};
 use scenarios::plan::{Action, ConfiguredBy, Operation, Plan, StoreKind, UserPlan};
 use scenarios::stores::flags;
 
@@ -25,6 +25,9 @@ use crate::page::code;
 const HEADER: &str = "#!/usr/bin/env bash
 # Exit codes: 0 not reproduced, 1 reproduced, 2 could not run. ETCD names the binary, and PORT the first port.
 ";
+
+const PASSED: &str = "echo 'Fixed, or not reproduced in this run: every check passed.'";
+const INCOMPLETE: &str = "give_up 'no check failed, but this script omits a part of the plan'";
 
 /// The number of entries in the array from which clients sample requests.
 const MIX_SIZE: u64 = 20;
@@ -45,10 +48,19 @@ pub(super) struct Script {
 }
 
 impl Script {
-    /// Builds the script. The error says why the plan cannot have one.
+    /// The text of a script that has reproduced the failure, which therefore needs nothing that it omits.
+    pub(super) fn into_proven_text(self) -> String {
+        match self.text.trim_end().strip_suffix(INCOMPLETE) {
+            Some(start) => format!("{start}{PASSED}\n"),
+            None => self.text,
+        }
+    }
+
+    /// Builds the script for findings of these `kinds`, or of any if there are none. The error says why the plan cannot have one.
     pub(super) fn of(
         plan: &Plan,
         violated: &[Guarantee],
+        kinds: &[FindingKind],
         head_start: u32,
     ) -> Result<Self, &'static str> {
         if plan.store.kind != StoreKind::Etcd || !plan.store.is_started_directly() {
@@ -63,7 +75,7 @@ impl Script {
             return Err("the members' flags or variables may name other files or addresses");
         }
         let unusual_name = "a user or member has a name with special characters";
-        let checks = checks(plan, violated);
+        let checks = checks(plan, violated, kinds);
         if checks.is_empty() {
             return Err("the violated guarantee needs gauntlet's checker");
         }
@@ -76,9 +88,9 @@ impl Script {
             .saturating_sub(steps.planned_us)
             .max(1_000_000);
         let end = if omissions(plan).is_empty() {
-            "echo 'Not reproduced.'"
+            PASSED
         } else {
-            "give_up 'no check failed, but this script omits a part of the plan'"
+            INCOMPLETE
         };
         let sections = [
             cluster(plan, violated, head_start),
@@ -285,8 +297,12 @@ fn function_of(operation: Operation) -> &'static str {
 /// The commands that check the violated guarantees. Those that need the least of the cluster come first.
 ///
 /// Each prints its query with the right result. If the result is wrong, it prints that too and ends the script.
-fn checks(plan: &Plan, violated: &[Guarantee]) -> Vec<String> {
+fn checks(plan: &Plan, violated: &[Guarantee], kinds: &[FindingKind]) -> Vec<String> {
+    use FindingKind as K;
     use Guarantee as G;
+    // A guarantee's other rules belong to other bugs.
+    let has_kind =
+        |wanted: &[FindingKind]| kinds.is_empty() || kinds.iter().any(|kind| wanted.contains(kind));
     let mut lines = Vec::new();
     let mut add = |guarantees: &[Guarantee], command: &str, right: &str| {
         if guarantees
@@ -317,10 +333,29 @@ fn checks(plan: &Plan, violated: &[Guarantee]) -> Vec<String> {
             G::Serializable,
             "the revision of local reads never went back",
         ),
-        (G::Watch, "each watch received every revision once"),
-        (G::Lease, "no key outlived its revoked lease"),
     ] {
         add(&[guarantee], &format!("check_responses {guarantee}"), right);
+    }
+    if kinds.contains(&K::Bookmarkable) {
+        add(
+            &[G::Watch],
+            "check_progress",
+            "a progress notification follows the events that it covers",
+        );
+    }
+    if has_kind(&[K::Reliable, K::Resumable, K::Unique, K::Ordered]) {
+        add(
+            &[G::Watch],
+            "check_responses watch",
+            "each watch received every revision once",
+        );
+    }
+    if has_kind(&[K::ShownWhenGone, K::Outlived]) {
+        add(
+            &[G::Lease],
+            "check_responses lease",
+            "no key outlived its revoked lease",
+        );
     }
     add(
         &[
@@ -369,7 +404,7 @@ mod tests {
     }
 
     fn text(plan: &Plan) -> Result<String, &'static str> {
-        Script::of(plan, &Guarantee::ALL, 1).map(|script| script.text)
+        Script::of(plan, &Guarantee::ALL, &[], 1).map(|script| script.text)
     }
 
     fn bash(options: &[&str], script: &str) -> Output {
@@ -446,6 +481,17 @@ mod tests {
                     symbol = 'wal.sync'\nact = 'skip'\nreturns = 'zero'";
         let plan = plan_of(&Scenario::parse("x.toml", file).unwrap());
         assert!(omissions(&plan)[0].contains("on `m2`, after 0 s, skips the function `wal.sync`"));
-        assert!(!text(&plan).unwrap().contains("Not reproduced."));
+        let script = Script::of(&plan, &Guarantee::ALL, &[], 1).unwrap();
+        assert!(!script.text.contains(PASSED));
+        assert!(script.into_proven_text().trim_end().ends_with(PASSED));
+    }
+
+    #[test]
+    fn a_script_checks_only_the_rule_of_its_finding() {
+        let plan = plan_of(&find("steady").unwrap());
+        let of = |kind| checks(&plan, &[Guarantee::Watch], &[kind]).concat();
+        assert!(of(FindingKind::Bookmarkable).ends_with(".'\ncheck_progress"));
+        assert!(of(FindingKind::Reliable).ends_with("check_responses watch"));
+        assert_eq!(of(FindingKind::PrevKv), "");
     }
 }

@@ -84,8 +84,8 @@ impl Steps {
 
     fn wait_for(&mut self, plan: &Plan, event: &Event) -> Option<()> {
         let command = match event {
-            Event::Hit { .. } => return None,
-            Event::InFlight { .. } => return Some(()),
+            // An armed fault that the script cannot inject is described at its own step.
+            Event::Hit { .. } | Event::InFlight { .. } => return Some(()),
             Event::Log { target, text } => format!(
                 "set -- {}; must grep -qFe {} m$1.log",
                 self.members(target)?,
@@ -248,10 +248,6 @@ fn key_range(prefix: &str) -> String {
 
 /// Describes in Markdown a step that the script does not perform.
 fn describe(number: usize, step: &Step) -> String {
-    let awaits_hit = step
-        .when
-        .as_ref()
-        .is_some_and(|when| matches!(when.event, Event::Hit { .. }));
     let traits = step.action.traits();
     let what = match &step.action {
         Action::Arm(arm) => &describe_armed(arm),
@@ -273,7 +269,6 @@ fn describe(number: usize, step: &Step) -> String {
             "cuts all links to peers; the script pauses the process instead"
         }
         _ if traits.touches(Touches::Links) => "injects a network fault",
-        _ if awaits_hit => "waits for an injected fault to fire",
         _ => "has no equivalent in the script",
     };
     let target = step

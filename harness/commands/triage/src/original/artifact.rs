@@ -17,6 +17,7 @@ use runner::campaign::odds::HitCount;
 use runner::run::run_dir::if_readable;
 use runner::run::{judging, run_dir};
 use runner::system::usage::usage;
+use scenarios::combination::Combination;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -103,11 +104,12 @@ impl Candidate {
     }
 
     fn is_named(&self, name: &str) -> bool {
-        self.dir.ends_with(name)
-            || self
-                .outcome
-                .as_ref()
-                .is_some_and(|run| run.scenario == name)
+        // A job lists a run on two releases under the name of its cell.
+        let cell = Combination::parse(name).and_then(Result::ok);
+        let mixed = cell.map(|cell| cell.with_upgrade().to_string());
+        let is_named =
+            |run: &Outcome| run.scenario == name || Some(&run.scenario) == mixed.as_ref();
+        self.dir.ends_with(name) || self.outcome.as_ref().is_some_and(is_named)
     }
 
     fn describe(&self) -> String {

@@ -24,7 +24,7 @@ use checker::known::{Failure, Target};
 use checker::verdict::{Exit, Judgement, Verdict};
 use failpoints::process::Temporary;
 use hunter::issue::{Issue, PAGE, SCRIPT, ScriptRuns};
-use reports::rows;
+use reports::{focus, reproduce_from, rows};
 use runner::campaign::odds::HitCount;
 use runner::campaign::{Jobs, Outcome, PreparedRun};
 use runner::run::progress::Progress;
@@ -54,8 +54,8 @@ const CONTROL_RUNS_MAX: u64 = 20;
 
 /// The percentage of the time limit by which each phase ends. The original plan runs on until it has reproduced.
 const ORIGINAL_END: u32 = 10;
-const SCREENING_END: u32 = 60;
-const SEARCH_END: u32 = 78;
+const SEARCH_END: u32 = 74;
+const REFERENCE_END: u32 = 80;
 const SCRIPT_END: u32 = 88;
 const CONTROL_END: u32 = 98;
 
@@ -72,6 +72,9 @@ pub struct Shrunk {
     is_smaller: bool,
     /// The reference build, which passed both the original and the smallest plan.
     passes_on: Option<String>,
+    /// The name of that build for the issue page, without a local path.
+    #[serde(skip)]
+    reference_release: Option<String>,
     /// The builds that did not pass the original plan.
     #[serde(skip)]
     unfit_references: Vec<String>,
@@ -235,7 +238,7 @@ impl Shrinker<'_> {
             self.print_result(&[headline, rows::note(&self.stop_reason())]);
             return Ok(Exit::Inconclusive);
         }
-        let has_time = Instant::now() < self.deadline(SCREENING_END);
+        let has_time = Instant::now() < self.deadline(SEARCH_END);
         let original = best.plan.clone();
         match self.search(&mut best, references) {
             Ok(()) => self.result.complete = true,
@@ -312,7 +315,7 @@ impl Shrinker<'_> {
         for reference in references {
             let passes = self
                 .tester
-                .passes_on(reference, plan, 1, self.deadline(SCREENING_END))?;
+                .passes_on(reference, plan, 1, self.deadline(SEARCH_END))?;
             if passes.ok_or(Stop::OutOfTime)? {
                 self.result.passes_on = Some(reference.name.clone());
                 return Ok(Some(reference));
@@ -322,7 +325,7 @@ impl Shrinker<'_> {
         Ok(None)
     }
 
-    /// Replaces `best`, which is the original plan, with each smaller plan that is confirmed.
+    /// Replaces `best`, which is the original plan, with each smaller plan that fails repeatedly.
     fn search(&mut self, best: &mut Trial, references: &[Reference]) -> Result<(), Stop> {
         let mut plan = best.plan.clone();
         let reference = self.choose_reference(&plan, references)?;
@@ -341,13 +344,24 @@ impl Shrinker<'_> {
             reference,
             original: &plan,
             original_hits: best.seen,
-            screening_end: self.deadline(SCREENING_END),
-            confirmation_end: self.deadline(SEARCH_END),
+            deadline: self.deadline(SEARCH_END),
             best,
             lacked_reference: false,
         };
         let end = search::search(&plan, onset, &mut judge);
         self.result.lacked_reference = judge.lacked_reference;
+        // The result names the reference only once that has passed the smallest plan too.
+        let name = self.result.passes_on.take();
+        if let Some(reference) = reference
+            && !matches!(end, Err(Stop::Error(_)))
+            && self
+                .tester
+                .passes_on(reference, &best.plan, 1, self.deadline(REFERENCE_END))?
+                == Some(true)
+        {
+            self.result.passes_on = name;
+            self.result.reference_release = Some(reference.describe());
+        }
         end
     }
 
@@ -355,12 +369,13 @@ impl Shrinker<'_> {
     fn write_issue(&mut self, best: &Trial, dir: &Path) -> anyhow::Result<()> {
         let plan = &best.plan;
         pass_on(self.tester.target, dir)?;
-        let (judgement, story) = judging::judge_and_write(dir, false)?;
+        let (judgement, _) = judging::judge_and_write(dir, false)?;
+        let story = judging::write_report(dir, &focus::on_target(&judgement, self.tester.target))?;
         let mut issue = Issue::new(plan, &only_wanted(judgement, self.tester.target), &story);
-        self.try_script(&mut issue)?;
+        self.try_script(plan, &mut issue)?;
         self.run_controls(plan)?;
         let mut summary = format!("The smallest plan found: {}.", size(plan));
-        if let Some(name) = &self.result.passes_on {
+        if let Some(name) = &self.result.reference_release {
             let _ = write!(summary, " It passes on {name}.");
         }
         let controls = self
@@ -377,7 +392,12 @@ impl Shrinker<'_> {
             let _ = write!(summary, "{heading}\n* {control}");
         }
         let command = reproduce_command(short_path(dir), plan);
-        issue.write(dir, best.seen, &summary, &command)?;
+        issue.write(
+            dir,
+            best.seen,
+            &summary,
+            &reproduce_from("report.html", plan),
+        )?;
         let script = match issue.script_runs() {
             Ok(runs) if self.result.script_omits.is_empty() => format!("{SCRIPT} {runs}"),
             Ok(runs) => format!("{SCRIPT} omits a part of the plan, and {runs}"),
@@ -396,11 +416,11 @@ impl Shrinker<'_> {
         Ok(())
     }
 
-    fn try_script(&mut self, issue: &mut Issue<'_>) -> anyhow::Result<()> {
+    fn try_script(&mut self, plan: &Plan, issue: &mut Issue<'_>) -> anyhow::Result<()> {
         self.tester.progress.now(SCRIPT);
         self.result.script_omits = issue.omissions();
         issue.try_script(
-            &self.tester.options.program.binary,
+            &self.tester.options_for(plan).program.binary,
             self.deadline(SCRIPT_END),
         )?;
         self.result.script_runs = issue.script_runs().ok().cloned();

@@ -36,7 +36,13 @@ pub(super) fn keeps_failed_step(target: &Target, plan: &Plan, smaller: &Plan) ->
 }
 
 fn has_same_setup(plan: &Plan, smaller: &Plan) -> bool {
-    smaller.cluster == plan.cluster && smaller.traffic.clients == plan.traffic.clients
+    let own = &smaller.traffic;
+    let other = &plan.traffic;
+    smaller.cluster == plan.cluster
+        && smaller.store == plan.store
+        && own.clients == other.clients
+        && own.watchers == other.watchers
+        && own.profile == other.profile
 }
 
 /// Removes the limits and targeted guarantees that have no part in these failures. A smaller plan need not meet them.

@@ -81,6 +81,18 @@ impl ReferenceStores<'_> {
 }
 
 impl Reference {
+    /// Names the build for readers on other machines.
+    pub(super) fn describe(&self) -> String {
+        let suffix = self
+            .name
+            .strip_prefix(&self.subject.pin.spec)
+            .unwrap_or_default();
+        format!(
+            "{}{suffix}",
+            hunter::issue::describe_store(&self.subject.pin)
+        )
+    }
+
     /// Prepares a plan with this build in place of the store under test.
     pub(super) fn prepare(&self, plan: &Plan, out: &Path) -> anyhow::Result<PreparedRun> {
         let mut plan = plan.clone();

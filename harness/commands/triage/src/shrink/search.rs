@@ -1,14 +1,13 @@
 //! Chooses the smaller plans to try, by delta debugging.
 //!
-//! It takes one run to see that a plan can fail, and many to see that it fails reliably. So the search first follows a
-//! chain of reductions that are only *screened*, and then *confirms* the end of the chain. If that fails, it looks for
-//! the reduction that is to blame, and continues without it.
+//! Each attempt costs real runs, and the time may end after any of them. So the reductions that gain most come first: whole
+//! episodes, then the settings, then single steps, and last the traffic.
 
 use std::collections::BTreeSet;
 
-use scenarios::plan::Plan;
+use scenarios::plan::{Action, Plan};
 
-use super::cuts::{Onset, large_cuts};
+use super::cuts::{Onset, count_episodes, large_cuts, without_episodes};
 use super::delays::{count_lines, without_lines};
 
 /// A kind of plan element that can be removed: its name, a function that counts them, and one that removes some.
@@ -18,14 +17,56 @@ type Part = (
     fn(&Plan, &BTreeSet<usize>) -> Option<Plan>,
 );
 
+const EPISODES: Part = ("episodes", count_episodes, without_episodes);
 const STEPS: Part = ("steps", |plan| plan.steps.len(), Plan::without_steps);
 const CLIENTS: Part = (
     "clients",
     |plan| plan.traffic.clients.len(),
     Plan::without_clients,
 );
-
+const WATCHERS: Part = (
+    "watchers",
+    |plan| plan.traffic.watchers.len(),
+    Plan::without_watchers,
+);
+const OPERATIONS: Part = (
+    "kinds of request",
+    |plan| plan.sent_operations().len(),
+    Plan::without_operations,
+);
 const LINES: Part = ("delayed lines", count_lines, without_lines);
+
+/// A description, and a function that removes a setting if the plan has it.
+type Setting = (&'static str, fn(&Plan) -> Option<Plan>);
+
+const SETTINGS: [Setting; 4] = [
+    ("without TLS", without_tls),
+    ("on one release", Plan::with_one_release),
+    ("without delayed threads", without_delays),
+    ("without crash states", without_crash_states),
+];
+
+fn without_tls(plan: &Plan) -> Option<Plan> {
+    let mut plan = plan.clone();
+    plan.cluster.tls = false;
+    plan.check().ok().map(|()| plan)
+}
+
+fn without_crash_states(plan: &Plan) -> Option<Plan> {
+    let mut plan = plan.clone();
+    plan.cluster.crash_states = 0;
+    plan.check().ok().map(|()| plan)
+}
+
+fn without_delays(plan: &Plan) -> Option<Plan> {
+    let is_delay = |index: &usize| matches!(plan.steps[*index].action, Action::DelayThreads(_));
+    let gone: BTreeSet<_> = (0..plan.steps.len()).filter(is_delay).collect();
+    if gone.is_empty() {
+        None
+    } else {
+        plan.without_steps(&gone)
+    }
+}
 
 /// A shorter plan is not halved: that saves little, and turns its delays into races.
 const HALVED_MS_MIN: u64 = 1_500;
@@ -44,105 +85,70 @@ impl From<anyhow::Error> for Stop {
 }
 
 pub(super) trait Judge {
-    /// Whether a failure of this plan could be blamed on the store. Runs nothing.
-    fn admits(&mut self, plan: &Plan) -> Result<bool, Stop>;
-
-    /// A cheap test of whether a plan can have the failure.
-    fn screen(&mut self, plan: &Plan, change: &str) -> Result<bool, Stop>;
-
-    /// A thorough test of a screened plan. The last plan that passes it is the result of the search.
-    fn confirm(&mut self, plan: &Plan) -> Result<bool, Stop>;
+    /// Whether a plan still has the failure. The last plan that does is the result of the search.
+    fn accepts(&mut self, plan: &Plan, change: &str) -> Result<bool, Stop>;
 }
 
 pub(super) fn search(plan: &Plan, onset: Option<Onset>, judge: &mut dyn Judge) -> Result<(), Stop> {
     let mut search = Search {
         judge,
-        confirmed: plan.clone(),
-        chain: Vec::new(),
+        smallest: plan.clone(),
         rejected: Vec::new(),
     };
-    // The steps explain the bug, so they are confirmed before any time goes to the rest.
-    search.stage(|search| {
-        if search.plan() == plan {
-            for (cut, change) in large_cuts(plan, onset) {
-                if search.attempt(cut, change)? {
-                    break;
-                }
-            }
+    for (cut, change) in large_cuts(plan, onset) {
+        if search.attempt(cut, change)? {
+            break;
         }
-        // With fewer lines, each is held more often, so the failure becomes easier to reproduce.
-        search.remove(LINES)?;
-        search.remove(STEPS)
-    })?;
-    search.stage(|search| {
-        search.remove(CLIENTS)?;
-        search.remove_members()?;
-        search.halve_time()
-    })
+    }
+    search.remove(EPISODES)?;
+    search.remove_settings()?;
+    // With fewer lines, each is held more often, so the failure becomes easier to reproduce.
+    search.remove(LINES)?;
+    search.remove(STEPS)?;
+    search.remove_members()?;
+    for part in [OPERATIONS, CLIENTS, WATCHERS] {
+        search.remove(part)?;
+    }
+    search.halve_time()
 }
 
 struct Search<'a> {
     judge: &'a mut dyn Judge,
-    confirmed: Plan,
-    /// The screened plans since `confirmed`, each a reduction of the one before.
-    chain: Vec<Plan>,
+    smallest: Plan,
     rejected: Vec<Plan>,
 }
 
 impl Search<'_> {
     fn plan(&self) -> &Plan {
-        self.chain.last().unwrap_or(&self.confirmed)
+        &self.smallest
     }
 
-    /// Repeats `reduce` until its result is confirmed. Each repetition has rejected one more plan.
-    fn stage(&mut self, reduce: impl Fn(&mut Self) -> Result<(), Stop>) -> Result<(), Stop> {
-        loop {
-            let end = reduce(self);
-            if matches!(end, Err(Stop::Error(_))) {
-                return end;
-            }
-            // Screening runs out of time first, so that its result can still be confirmed.
-            let mut chain = std::mem::take(&mut self.chain);
-            let Some(last) = chain.pop() else {
-                return end;
-            };
-            if self.confirm(last)? {
-                return end;
-            }
-            for plan in chain {
-                if !self.confirm(plan)? {
-                    break;
-                }
-            }
-            end?;
-        }
-    }
-
-    fn confirm(&mut self, plan: Plan) -> Result<bool, Stop> {
-        let is_confirmed = self.judge.confirm(&plan)?;
-        if is_confirmed {
-            self.confirmed = plan;
-        } else {
-            self.rejected.push(plan);
-        }
-        Ok(is_confirmed)
-    }
-
-    /// Continues from `smaller` if it passes screening.
+    /// Continues from `smaller` if it has the failure.
     fn attempt(&mut self, smaller: Plan, change: &str) -> Result<bool, Stop> {
-        if smaller == *self.plan() || self.rejected.contains(&smaller) {
+        if smaller == self.smallest || self.rejected.contains(&smaller) {
             return Ok(false);
         }
-        if !self.judge.admits(&smaller)? {
-            return Ok(false);
-        }
-        let can_fail = self.judge.screen(&smaller, change)?;
-        if can_fail {
-            self.chain.push(smaller);
+        let is_accepted = self.judge.accepts(&smaller, change)?;
+        if is_accepted {
+            self.smallest = smaller;
         } else {
             self.rejected.push(smaller);
         }
-        Ok(can_fail)
+        Ok(is_accepted)
+    }
+
+    /// Most failures need none of the settings, so the first attempt lacks all.
+    fn remove_settings(&mut self) -> Result<(), Stop> {
+        let plain = (SETTINGS.iter()).fold(self.smallest.clone(), |plan, (_, without)| {
+            without(&plan).unwrap_or(plan)
+        });
+        self.attempt(plain, "with plain settings")?;
+        for (change, without) in SETTINGS {
+            if let Some(smaller) = without(self.plan()) {
+                self.attempt(smaller, change)?;
+            }
+        }
+        Ok(())
     }
 
     /// Tries removing elements of one kind in chunks: halves, then quarters, and so on down to single elements.
@@ -195,39 +201,31 @@ impl Search<'_> {
 pub(super) mod tests {
     use super::*;
 
-    /// Judges plans by predicates, and runs out of time after a number of screenings.
+    /// Judges plans by a predicate, and runs out of time after a number of attempts.
     struct Simulation<'a> {
-        can_fail: &'a dyn Fn(&Plan) -> bool,
-        is_reliable: &'a dyn Fn(&Plan) -> bool,
-        screenings_left: u32,
-        confirmed: Vec<Plan>,
+        fails: &'a dyn Fn(&Plan) -> bool,
+        attempts_left: u32,
+        smallest: Option<Plan>,
     }
 
     impl<'a> Simulation<'a> {
-        fn new(can_fail: &'a dyn Fn(&Plan) -> bool, screenings_left: u32) -> Self {
+        fn new(fails: &'a dyn Fn(&Plan) -> bool, attempts_left: u32) -> Self {
             Self {
-                can_fail,
-                is_reliable: can_fail,
-                screenings_left,
-                confirmed: Vec::new(),
+                fails,
+                attempts_left,
+                smallest: None,
             }
         }
     }
 
     impl Judge for Simulation<'_> {
-        fn admits(&mut self, _: &Plan) -> Result<bool, Stop> {
-            Ok(true)
-        }
-
-        fn screen(&mut self, plan: &Plan, _: &str) -> Result<bool, Stop> {
-            self.screenings_left = self.screenings_left.checked_sub(1).ok_or(Stop::OutOfTime)?;
-            Ok((self.can_fail)(plan))
-        }
-
-        fn confirm(&mut self, plan: &Plan) -> Result<bool, Stop> {
-            let is_reliable = (self.is_reliable)(plan);
-            self.confirmed.extend(is_reliable.then(|| plan.clone()));
-            Ok(is_reliable)
+        fn accepts(&mut self, plan: &Plan, _: &str) -> Result<bool, Stop> {
+            self.attempts_left = self.attempts_left.checked_sub(1).ok_or(Stop::OutOfTime)?;
+            let fails = (self.fails)(plan);
+            if fails {
+                self.smallest = Some(plan.clone());
+            }
+            Ok(fails)
         }
     }
 
@@ -255,7 +253,7 @@ pub(super) mod tests {
     pub(in crate::shrink) fn smallest_where(plan: &Plan, fails: impl Fn(&Plan) -> bool) -> Plan {
         let mut judge = Simulation::new(&fails, u32::MAX);
         search(plan, None, &mut judge).unwrap();
-        judge.confirmed.pop().unwrap()
+        judge.smallest.unwrap()
     }
 
     fn names(plan: &Plan) -> Vec<&'static str> {
@@ -270,32 +268,42 @@ pub(super) mod tests {
 
     #[test]
     fn shrinking_keeps_only_what_the_failure_needs() {
-        let mut judge = Simulation::new(&kills_after_defragment, 15);
-        search(&two_crashes(), None, &mut judge).unwrap();
-        assert_eq!(judge.confirmed.len(), 2);
-        let least = &judge.confirmed[1];
-        assert_eq!(names(least), ["defragment", "kill"]);
+        let mut plan = two_crashes();
+        plan.cluster.tls = true;
+        let least = smallest_where(&plan, kills_after_defragment);
+        assert_eq!(names(&least), ["defragment", "kill"]);
         assert_eq!((least.traffic.clients.len(), least.cluster.members), (1, 3));
+        assert_eq!(
+            (least.cluster.tls, least.sent_operations().len()),
+            (false, 1)
+        );
         assert!((500..=1_250).contains(&least.traffic.time_ms));
     }
 
     #[test]
-    fn a_reduction_that_makes_the_failure_rare_is_undone() {
-        let mut judge = Simulation::new(&kills_after_defragment, 100);
-        judge.is_reliable = &|plan| plan.steps[0].background && plan.traffic.clients.len() >= 2;
-        search(&two_crashes(), None, &mut judge).unwrap();
-        let least = judge.confirmed.pop().unwrap();
-        assert_eq!(names(&least), ["defragment", "kill"]);
-        assert_eq!(least.traffic.clients.len(), 2);
+    fn the_progress_is_kept_when_the_time_runs_out() {
+        for (attempts, steps) in [(0, None), (1, Some(4))] {
+            let mut judge = Simulation::new(&kills_after_defragment, attempts);
+            let end = search(&two_crashes(), None, &mut judge);
+            assert!(matches!(end, Err(Stop::OutOfTime)));
+            assert_eq!(judge.smallest.map(|plan| plan.steps.len()), steps);
+        }
     }
 
     #[test]
-    fn the_progress_is_confirmed_when_screening_runs_out_of_time() {
-        for (screenings, steps) in [(0, None), (1, Some(4))] {
-            let mut judge = Simulation::new(&kills_after_defragment, screenings);
-            let end = search(&two_crashes(), None, &mut judge);
-            assert!(matches!(end, Err(Stop::OutOfTime)));
-            assert_eq!(judge.confirmed.pop().map(|plan| plan.steps.len()), steps);
-        }
+    fn the_first_attempt_on_a_combination_keeps_the_episode_of_the_violation() {
+        let plan = built_in("crash-defrag-under-kv");
+        let onset = Onset {
+            steps_begun: 2,
+            at_ms: 1_000,
+        };
+        let mut judge = Simulation::new(&|_| true, 1);
+        assert!(search(&plan, Some(onset), &mut judge).is_err());
+        let episode = judge.smallest.unwrap();
+        assert!(plan.steps.starts_with(&episode.steps));
+        assert_eq!(
+            names(&episode).iter().position(|name| *name == "heal"),
+            Some(episode.steps.len() - 1)
+        );
     }
 }

@@ -72,6 +72,15 @@ impl PlanTester<'_> {
         Evidence::of(self.target, self.before, now, required)
     }
 
+    /// The options with the program on which this plan's members start. That changes if the plan loses its upgrade.
+    pub(super) fn options_for(&self, plan: &Plan) -> RunOptions {
+        let mut options = self.options.clone();
+        if let Some(program) = options.swaps.get(&plan.store.spec) {
+            options.program = program.clone();
+        }
+        options
+    }
+
     /// Like [`run`](Self::run), for one plan on the build under test.
     pub(super) fn run_plan(
         &self,
@@ -176,7 +185,7 @@ impl PlanTester<'_> {
         deadline: Instant,
     ) -> anyhow::Result<Option<Outcome>> {
         let options = match build {
-            Build::Tested => &self.options,
+            Build::Tested => &self.options_for(plan),
             Build::Reference(options) => options,
         };
         let quiet = Progress::new("", true);

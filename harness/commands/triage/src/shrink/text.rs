@@ -44,7 +44,7 @@ impl Shrunk {
             None if self.complete && self.lacked_reference => {
                 rows::headline('✓', "Nothing can safely be removed from the plan.")
             }
-            None if self.complete => rows::headline('✓', "No smaller plan fails as often."),
+            None if self.complete => rows::headline('✓', "No smaller plan failed repeatedly."),
             None => rows::headline('?', "No smaller plan was found so far."),
         }];
         if !self.complete {

@@ -285,14 +285,17 @@ impl<'a> Work<'a> {
             if self.options.bug.is_some() {
                 cell.bug = self.options.bug;
                 let ready = cell.prepare();
-                let reproduces =
-                    |ready: &PreparedRun| !ready.already_present && !ready.plan.expect.is_empty();
-                if !ready.as_ref().is_ok_and(reproduces) {
+                // A combination is written for no bug, and so may catch any.
+                let is_combination = Combination::of(scenario).is_some();
+                let can_catch =
+                    |ready: &PreparedRun| is_combination || !ready.plan.expect.is_empty();
+                if !ready
+                    .as_ref()
+                    .is_ok_and(|ready| can_catch(ready) && !ready.already_present)
+                {
                     cell.bug = None;
                 }
-                expects_bug |= ready
-                    .as_ref()
-                    .is_ok_and(|ready| !ready.plan.expect.is_empty());
+                expects_bug |= ready.as_ref().is_ok_and(can_catch);
                 rejected = ready.err().or(rejected);
             }
             let long_ms = self.long(scenario)?;
