@@ -129,7 +129,7 @@ fn render<'s>(story: &'s Story, report: &str, again: &str, limits: &Limits) -> T
     match story.faults_line() {
         Some(line) if is_pass => text.row("Faults", &line),
         Some(line) if !story.guarantees.violated.is_empty() => {
-            text.row("Faults", &limits.shorten(&line))
+            text.row(story.faults_label(), &limits.shorten(&line))
         }
         _ => {}
     }

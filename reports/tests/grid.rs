@@ -36,6 +36,8 @@ Nemeses and workloads on etcd 3.4.23:
   crash-defrag    ✓      ?
   All passed   kill
   All skipped  power-loss
+  Skipped      power-loss-under-kv (disks that lose power: root and /dev/fuse
+               are needed)
   Not reached  after-rename, beforePublishing
 
 ";
@@ -59,9 +61,23 @@ fn the_page_names_each_outcome_and_links_to_kept_runs() {
     assert!(
         grid.contains(">violated</a>") && grid.contains("href=\"./defrag-crash/1/report.html\"")
     );
-    assert!(grid.contains("not reached on etcd 3.4.23: after-rename, beforePublishing."));
+    assert!(rest.contains("Skipped: power-loss-under-kv (disks that lose power"));
+    assert!(rest.contains("gauntlet reproduce") && !grid.contains("gauntlet reproduce"));
+    assert!(rest.contains("not reached on etcd 3.4.23: after-rename, beforePublishing."));
     let (_, others) = rest.split_once("<table").unwrap();
     assert!(others.contains("steady") && !others.contains("-under-"));
+}
+
+#[test]
+fn a_cell_that_was_not_started_is_empty() {
+    let mut suite = explored();
+    suite.cells[4].runs.clear();
+    let text = grid_text(&suite);
+    assert!(
+        text.contains("Not started  power-loss") && !text.contains("kipped"),
+        "{text}"
+    );
+    assert!(html(&suite).contains("was not started\"></span>"));
 }
 
 #[test]

@@ -178,7 +178,7 @@ preconditions! {
         = snapshots::leader_received_snapshot, kind: Event, crash: Never, carries: Common;
     ChangedAccounts "changed-accounts" "users or roles were changed while the faulty member was in the cluster"
         = snapshots::changed_accounts, kind: Event, crash: Never, carries: Common;
-    AppliedAccountChange "applied-account-change" "users or roles were changed, and no faulty member has since restarted or received a snapshot"
+    AppliedAccountChange "applied-account-change" "users or roles were changed during traffic, and no faulty member has since restarted or received a snapshot"
         = snapshots::applied_account_change, kind: Event, crash: Never, carries: Common;
     LostSnapshotName "lost-snapshot-name" "a power loss took the name of the file in which a faulty member received a snapshot"
         = power_loss::lost_snapshot_name, kind: Event, crash: Never, carries: Common;

@@ -12,14 +12,19 @@ use runner::subject::EMBEDDED;
 use scenarios::plan::Plan;
 
 /// Flags and commands of Jepsen's tests, each with gauntlet's equivalent.
-const JEPSEN_SPELLINGS: [(&str, &str); 11] = [
+const JEPSEN_SPELLINGS: [(&str, &str); 13] = [
+    ("--version", "--store etcd@VERSION"),
+    (
+        "--nemesis-interval",
+        "a scenario file, which gauntlet list --nemesis NAME prints",
+    ),
     (
         "--concurrency",
-        "gauntlet run --set traffic.clients=N, which counts the clients of each member",
+        "--set traffic.clients=N, which counts the clients of each member",
     ),
     (
         "--rate",
-        "gauntlet run --set traffic.rate=N, which counts each client's requests per second",
+        "--set traffic.rate=N, which counts each client's requests per second",
     ),
     ("--test-count", "--runs N"),
     ("--time-limit", "--for TIME, such as --for 60s"),
@@ -67,6 +72,7 @@ pub(super) fn for_scenario(name: &str) -> Option<String> {
 pub(super) fn add_tip(error: &mut clap::Error, cli: &clap::Command) {
     if let Some(tip) = tip(error, cli) {
         let tips = ContextValue::StyledStrs(vec![printable(&tip).into()]);
+        error.remove(ContextKind::SuggestedArg);
         error.insert(ContextKind::Suggested, tips);
     }
 }
@@ -81,7 +87,7 @@ fn tip(error: &clap::Error, cli: &clap::Command) -> Option<String> {
     }
     match error.kind() {
         ErrorKind::MissingRequiredArgument if rejected.starts_with("--nemesis") => {
-            Some("for traffic without faults, use gauntlet run steady; gauntlet list --nemeses names the faults".into())
+            Some("add a fault, such as --nemesis kill; without faults, use gauntlet run steady --set traffic.profile=NAME, such as lists".into())
         }
         ErrorKind::InvalidSubcommand => {
             let name = error.get(ContextKind::InvalidSubcommand)?.to_string();

@@ -33,7 +33,7 @@ const OVERLAPS: &[(&str, &str)] = &[
 ];
 
 /// The preconditions that any member can meet.
-const OF_ANY_MEMBER: &str = "added-learner changed-release compacted compacted-delete compacted-past compacted-rewrite \
+const OF_ANY_MEMBER: &str = "added-learner applied-account-change changed-release compacted compacted-delete compacted-past compacted-rewrite \
     corrupt-cluster corrupted-value denied-on-stream emptied endless-ttl first-events forced-after-write in-transaction \
     interrupted-compaction lagging-leader large-write last-events leader-changed negative-lease negative-stream once-empty out-of-space \
     promoted-and-removed promoted-in-upgrade rejected-update renewed-at-deadline repeated-read-index requested-progress restored \

@@ -29,7 +29,10 @@ impl<'s, 'a> LandedFault<'s, 'a> {
         if self.splits_cluster() {
             return &[];
         }
-        self.hit.unwrap_or(self.step).targets
+        match self.hit {
+            Some(hit) if !self.step.is_of_delays() => hit.targets,
+            _ => self.step.targets,
+        }
     }
 
     /// Whether it cuts links among other members than its target.

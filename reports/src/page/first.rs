@@ -80,7 +80,7 @@ pub(super) fn steps(story: &Story) -> Markup {
     html! {
         @if story.segments.is_some() && !super::is_overview_first(story) && !crashes.is_empty() { p.small { (clip(&crashes.join(". "))) "." } }
         @if !story.guarantees.violated.is_empty() {
-            @if let Some(line) = story.faults_line() { p.small { "Faults at that time: " (clip(&line)) "." } }
+            @if let Some(line) = story.faults_line() { p.small { (story.faults_label()) " at that time: " (clip(&line)) "." } }
         }
         @if let Some(line) = story.observed_line() { p.small { (clip(&line)) "." } }
         @if let Some(line) = story.failed_step_line() { p.small { "The plan's " (clip(&line)) "." } }

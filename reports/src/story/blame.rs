@@ -6,12 +6,13 @@
 use checker::history::Request;
 use checker::judge::DefectiveMember;
 use checker::run::Op;
-use checker::verdict::{Finding, Guarantee, Judgement};
+use checker::verdict::{Finding, Guarantee};
 
 use super::DatabaseEvidence;
 use super::guarantees::violations;
 use super::revocation::Revocation;
 use super::violation::is_different_data;
+use crate::faults::landed;
 use crate::recorded::Recorded;
 
 pub(crate) struct Blame {
@@ -62,7 +63,7 @@ impl Blame {
             members.retain(|member| databases.faulty.contains(member));
             // Files that blame every member do not say whose responses are wrong.
             if members.len() == compared {
-                let first = first_outvoted(judgement);
+                let first = first_outvoted(recorded);
                 members.retain(|member| Some(member) == first.as_ref());
             }
             return Self { members, ..blame };
@@ -75,7 +76,7 @@ impl Blame {
                     .any(|other| other.issue == finding.issue && other.odd.contains(member))
             });
         } else if is_different_data(guarantee, finding) && finding.odd.is_empty() {
-            let first = first_outvoted(judgement);
+            let first = first_outvoted(recorded);
             members.retain(|member| Some(member) == first.as_ref());
         } else {
             members.clear();
@@ -122,10 +123,10 @@ impl Blame {
     }
 }
 
-/// The member that contradicted two others before any other pair of members disagreed. If all members differ at the end, it
-/// diverged first.
-pub(super) fn first_outvoted(judgement: &Judgement) -> Option<String> {
-    let findings = violations(judgement, Guarantee::Linearizable);
+/// The member that contradicted two others before any other pair of members disagreed, if only it had met a fault by then. If all
+/// members differ at the end, it diverged first.
+pub(super) fn first_outvoted(recorded: &Recorded<'_>) -> Option<String> {
+    let findings = violations(recorded.report.judgement, Guarantee::Linearizable);
     let mut pairs: Vec<_> = findings
         .filter(|finding| finding.members.len() == 2 && finding.at.is_some())
         .collect();
@@ -133,8 +134,19 @@ pub(super) fn first_outvoted(judgement: &Judgement) -> Option<String> {
     let first = &pairs.first()?.members;
     let is_other_pair =
         |finding: &&&Finding| finding.members.iter().any(|member| !first.contains(member));
-    let second = &pairs.iter().find(is_other_pair)?.members;
-    first.iter().find(|member| second.contains(member)).cloned()
+    let second = pairs.iter().find(is_other_pair)?;
+    let common = first
+        .iter()
+        .find(|member| second.members.contains(member))?;
+    // Two members that were damaged together can outvote a sound one.
+    let mut faults = landed(&recorded.faults);
+    faults.retain(|fault| Some(fault.from) <= second.at && !fault.step.is_of_delays());
+    let has_met_fault =
+        |member: &String| faults.iter().any(|fault| fault.members().contains(member));
+    let mut members = first.iter().chain(&second.members);
+    members
+        .all(|member| has_met_fault(member) == (member == common))
+        .then(|| common.clone())
 }
 
 /// The members that a finding names, or whose responses it cites. No sentence about it may name another.

@@ -196,6 +196,15 @@ impl Story {
         }
     }
 
+    /// The label of [`Self::faults_line`], which omits the fault that the summary tells.
+    pub(crate) fn faults_label(&self) -> &'static str {
+        if self.guarantees.trigger.is_some() {
+            "Other faults"
+        } else {
+            "Faults"
+        }
+    }
+
     /// Says how the cluster reacted in a run that passed.
     pub(crate) fn observed_line(&self) -> Option<String> {
         let line = self.guarantees.observed.join("; ");

@@ -65,13 +65,13 @@ fn describe_one(fault: &LandedFault<'_, '_>, onset: u64) -> String {
     if fault.step.is_of_delays() {
         return printable(&format!(
             "threads of {} were being delayed",
-            and(fault.step.targets)
+            and(fault.members())
         ));
     }
     let phrases = fault.phrases().join("; ");
     if fault.until >= onset {
         format!("{phrases} (still active)")
-    } else if moment(fault.until) == moment(fault.from) {
+    } else if moment(fault.until) == moment(fault.took_effect_at()) {
         phrases
     } else {
         format!("{phrases} (until {})", moment(fault.until))

@@ -183,7 +183,7 @@ fn plainest_form<'a>(
 ) -> &'a Finding {
     let defects = DefectiveMember::all_of(recorded.report.judgement);
     let first_damaged = defects.first().map(|defect| defect.member.clone());
-    let first_damaged = first_damaged.or_else(|| first_outvoted(recorded.report.judgement));
+    let first_damaged = first_damaged.or_else(|| first_outvoted(recorded));
     let omits_first_damaged = |other: &Finding| {
         leading.odd.is_empty()
             && first_damaged

@@ -89,7 +89,10 @@ fn add_cell(log: &mut Log, suite: &Suite, cell: &Cell, place: &str) {
     if let Some(story) = run.violation() {
         log.row("", &story.fix);
         log.row("Details", &story.about);
-        log.row("Faults", &story.faults_line().unwrap_or_default());
+        log.row(
+            story.faults_label(),
+            &story.faults_line().unwrap_or_default(),
+        );
     }
     let store = suite.store_of(cell);
     log.row(

@@ -3,7 +3,7 @@
 use super::effects::{describe, of_kind};
 use super::membership::{describe_join, joins};
 use super::{Trigger, all_effects, cited, is_concerned, is_faulty, keeps_away, step, steps};
-use crate::history::{EffectKind, ProcessEvent, ProcessEventKind};
+use crate::history::{EffectKind, Phase, ProcessEvent, ProcessEventKind};
 use crate::known::members;
 use crate::run::{Run, released};
 use crate::verdict::Finding;
@@ -142,7 +142,7 @@ pub(super) fn changed_accounts(run: &Run<'_>, finding: &Finding, since: u64) -> 
     Some(describe(change, "changed users or roles"))
 }
 
-/// Finds the last change of accounts, if the faulty member's current permissions come from applying it.
+/// Finds the last change of accounts during traffic, if the faulty member's current permissions come from applying it.
 pub(super) fn applied_account_change(
     run: &Run<'_>,
     finding: &Finding,
@@ -150,6 +150,7 @@ pub(super) fn applied_account_change(
 ) -> Option<Trigger> {
     let last_call = cited(run, finding).map(|op| op.call).max();
     let end = finding.at.or(last_call).unwrap_or(u64::MAX);
+    let since = since.max(run.phase_at(Phase::Traffic).unwrap_or(0));
     let changes = of_kind(run, EffectKind::ChangedAccounts, since);
     let change = changes.take_while(|change| change.at <= end).last()?;
     let starts = run.all_processes().map(|event| (event.at, &event.member));

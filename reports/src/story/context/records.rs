@@ -12,9 +12,10 @@ use checker::run::Class;
 use scenarios::plan::{Act, Action};
 
 use super::{ContextEvent, Focus, Relevance};
-use crate::faults::FaultSpan;
+use crate::faults::{FaultSpan, landed};
 use crate::recorded::Recorded;
-use crate::story::event::{RECENT_NS, effect_at_start};
+use crate::story::crashes::JUST_AFTER_NS;
+use crate::story::event::effect_at_start;
 use crate::{LogEntry, Proof, clip, clock};
 
 /// Earlier repetitions of an event are routine.
@@ -36,7 +37,13 @@ pub(super) fn events(
         .faults
         .iter()
         .filter(|span| span.trigger.is_none() || fired.insert((span.step, span.targets)));
-    let steps = spans.filter_map(|span| step(recorded, span, focus));
+    let last_fault = (landed(&recorded.faults).iter())
+        .filter(|fault| {
+            fault.from <= focus.onset && fault.members().iter().any(|member| focus.includes(member))
+        })
+        .map(|fault| fault.from)
+        .max();
+    let steps = spans.filter_map(|span| step(recorded, span, focus, last_fault.unwrap_or(0)));
     let restarts = focus
         .members
         .iter()
@@ -124,7 +131,13 @@ fn restored_index<'a>(
         .strip_prefix("index=")
 }
 
-fn step(recorded: &Recorded<'_>, span: &FaultSpan<'_>, focus: &Focus<'_>) -> Option<ContextEvent> {
+/// `last_fault` is when the last fault before the violation began on a member in focus.
+fn step(
+    recorded: &Recorded<'_>,
+    span: &FaultSpan<'_>,
+    focus: &Focus<'_>,
+    last_fault: u64,
+) -> Option<ContextEvent> {
     let only_arms = matches!(
         span.kind(),
         Some(FaultAction::Arm | FaultAction::DelayThreads)
@@ -154,7 +167,7 @@ fn step(recorded: &Recorded<'_>, span: &FaultSpan<'_>, focus: &Focus<'_>) -> Opt
         }
     };
     let is_target = span.targets.iter().any(|target| focus.includes(target));
-    let is_recent = focus.onset.saturating_sub(span.until) <= RECENT_NS && !span.is_of_delays();
+    let is_recent = last_fault.saturating_sub(span.until) <= JUST_AFTER_NS && !span.is_of_delays();
     let relevance = if is_target && is_recent && span.trigger.is_some() {
         Relevance::Severe
     } else if is_target

@@ -275,16 +275,20 @@ fn describe(number: usize, step: &Step) -> String {
         .action
         .target()
         .map(|target| format!(" on {}", code(&target.to_string())));
+    let start = format!(
+        "Step {number}{}, after {} s, {what}.",
+        target.unwrap_or_default(),
+        seconds(step.after_us)
+    );
+    // Such a step can list hundreds of lines.
+    if matches!(step.action, Action::DelayThreads(_)) {
+        return start;
+    }
     let fields = toml::Value::try_from(&step.action).map_or_else(
         |_| step.action.name().to_owned(),
         |fields| fields.to_string(),
     );
-    format!(
-        "Step {number}{}, after {} s, {what}. In the plan: {}",
-        target.unwrap_or_default(),
-        seconds(step.after_us),
-        code(&fields)
-    )
+    format!("{start} In the plan: {}", code(&fields))
 }
 
 fn describe_armed(arm: &Arm) -> String {

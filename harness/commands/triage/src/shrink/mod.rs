@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use checker::history::words::count;
 use checker::known::{Failure, Target};
-use checker::verdict::{Exit, Judgement, Verdict};
+use checker::verdict::{Exit, Guarantee, Judgement, Verdict};
 use failpoints::process::Temporary;
 use hunter::issue::{Issue, PAGE, SCRIPT, ScriptRuns};
 use reports::{focus, reproduce_from, rows};
@@ -370,8 +370,10 @@ impl Shrinker<'_> {
         let plan = &best.plan;
         pass_on(self.tester.target, dir)?;
         let (judgement, _) = judging::judge_and_write(dir, false)?;
-        let story = judging::write_report(dir, &focus::on_target(&judgement, self.tester.target))?;
-        let mut issue = Issue::new(plan, &only_wanted(judgement, self.tester.target), &story);
+        let judgement = focus::on_target(&judgement, self.tester.target).into_owned();
+        let story = judging::write_report(dir, &judgement)?;
+        let judgement = only_headline(only_wanted(judgement, self.tester.target));
+        let mut issue = Issue::new(plan, &judgement, &story);
         self.try_script(plan, &mut issue)?;
         self.run_controls(plan)?;
         let mut summary = format!("The smallest plan found: {}.", size(plan));
@@ -465,6 +467,32 @@ fn only_wanted(mut judgement: Judgement, target: &Target) -> Judgement {
         .collect();
     judgement.checks.retain_mut(|check| {
         check.findings.retain(|finding| findings.contains(finding));
+        !check.findings.is_empty()
+    });
+    judgement
+}
+
+/// Keeps only the violations of the headline's bug, so that an issue's text and script are about its title.
+fn only_headline(mut judgement: Judgement) -> Judgement {
+    let Some((check, finding)) = focus::chosen(&judgement) else {
+        return judgement;
+    };
+    let guarantee = check.guarantee;
+    let headline = finding.clone();
+    let is_about_data = |guarantee| {
+        matches!(
+            guarantee,
+            Guarantee::Linearizable | Guarantee::Durable | Guarantee::Converges
+        )
+    };
+    judgement.checks.retain_mut(|check| {
+        let is_same_damage = is_about_data(guarantee) && is_about_data(check.guarantee);
+        check.findings.retain(|finding| {
+            finding.issue == headline.issue
+                && (is_same_damage
+                    || check.guarantee == guarantee
+                        && finding.finding_kind() == headline.finding_kind())
+        });
         !check.findings.is_empty()
     });
     judgement
