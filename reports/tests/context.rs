@@ -184,16 +184,27 @@ fn a_held_system_call_is_shown_with_its_file() {
         "at": {"in": "syscall", "call": ["write"], "edge": "entry"}, "act": {"do": "hold", "for_ms": 9},
     });
     made.plan.steps[0].action = serde_json::from_value(arm).unwrap();
-    made.recorded.faults.list.push(FaultRecord::Fault {
+    let mut with_later_pause = made.recorded.faults.list.clone();
+    made.recorded
+        .faults
+        .list
+        .retain(|record| !matches!(record, FaultRecord::Fault { step: 3.., .. }));
+    let hit = FaultRecord::Fault {
         step: 0,
         at: KILL - MS,
         action: "hit".into(),
         targets: vec!["m2".into()],
         phase: FaultPhase::End,
         detail: "f: hit 1, thread 7, /runs/m2/data/member/wal/0-0.wal".into(),
-    });
+    };
+    made.recorded.faults.list.push(hit.clone());
     let text = terminal(&made, Vec::new());
     assert!(text.contains("m2 was held in write on 0-0.wal"), "{text}");
+
+    // An earlier fault does not stand in for the last one.
+    with_later_pause.push(hit);
+    made.recorded.faults.list = with_later_pause;
+    assert!(!terminal(&made, Vec::new()).contains("0-0.wal"));
 }
 
 #[test]
