@@ -1,2 +1,2 @@
-//! Runs the manual's example as a doctest.
-#![doc = include_str!("../../../docs/checker.md")]
+//! Runs the manual's examples as doctests.
+#![doc = include_str!("../../../docs/library.md")]
