@@ -186,7 +186,7 @@ fn test_prints_json_for_a_store_that_panics_at_its_first_start() {
 #[test]
 fn test_shows_a_known_bug_of_an_earlier_run() {
     // The line is that of a known bug, and does not stop the member.
-    let known = r#"echo '{"level":"fatal","msg":"etcdserver: key not found"}'"#;
+    let known = r#"echo '{"level":"fatal","msg":"nil pointer dereference","stacktrace":"go.etcd.io/etcd/server/v3/etcdserver.(*applierV3backend).Range"}'"#;
     let gauntlet = prepare(
         &failing_at_start(1, known),
         1,
@@ -213,7 +213,7 @@ fn test_shows_a_known_bug_of_an_earlier_run() {
         &latest("report.html"),
         &latest("junit_gauntlet.xml"),
     ] {
-        assert!(shown.contains("one-request-ends-all"), "{shown}");
+        assert!(shown.contains("13554"), "{shown}");
     }
 }
 

@@ -122,13 +122,10 @@ mod tests {
         "password-refused",
     ];
 
-    /// Messages that state their cause: an assertion that is itself the bug, the error of a withheld request, and a
-    /// rejection with the outage that the runner verified.
-    const STATE_THEIR_CAUSE: [&str; 3] = [
-        "isn't equal to snapshot index",
-        "etcdserver: key not found",
-        "while a voter was down",
-    ];
+    /// Messages that state their cause: an assertion that is itself the bug, and a rejection with the outage that the
+    /// runner verified.
+    const STATE_THEIR_CAUSE: [&str; 2] =
+        ["isn't equal to snapshot index", "while a voter was down"];
 
     fn has_evidence(signature: &Signature) -> bool {
         // `away` looks only at the names of steps.
