@@ -75,7 +75,9 @@
 //! * *Partitions* (Horn & Kroening, *Faster linearizability checking via P-compositionality*, 2015).
 //!
 //! The search is breadth-first while few configurations are possible, and best-first from there. It calls the model only
-//! on states that some order reaches; shrinking may reach others, and skips an attempt if the model panics. The parts of a history share the budget in rounds.
+//! on states that some order reaches. Shrinking may reach others, and so may a pass that refutes hard histories by letting
+//! unknown-result operations take effect repeatedly. Both skip an attempt if the model panics.
+//! The parts of a history share the budget in rounds.
 //!
 //! A core is found by weakening the history: dropping reads and forgetting the results of writes. Both
 //! preserve every legal order, so a weakened history that still fails proves the violation. The core of a long

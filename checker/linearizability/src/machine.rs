@@ -12,6 +12,8 @@ pub(super) enum SearchResult {
     DeadEnd(DeadEnd),
     Exhausted {
         reached: usize,
+        /// The operation that no order had included when the search ended.
+        stuck_at: Option<Number>,
         why: Exhausted,
     },
 }
@@ -39,6 +41,8 @@ pub(super) struct Machine<'a, const W: usize> {
     /// The groups of identical operations with unknown results that have been invoked so far, in order of first
     /// invocation.
     pub(super) classes: Vec<u32>,
+    /// Whether an operation with an unknown result may take effect any number of times. That allows more orders.
+    pub(super) reuses_unknown: bool,
 }
 
 impl<'a, const W: usize> Machine<'a, W> {
@@ -54,6 +58,7 @@ impl<'a, const W: usize> Machine<'a, W> {
             writes: Slots::EMPTY,
             called: vec![0; plan.classes.len()],
             classes: Vec::new(),
+            reuses_unknown: false,
         }
     }
 
@@ -228,7 +233,11 @@ impl<'a, const W: usize> Machine<'a, W> {
         if state == from.state {
             return None;
         }
-        let used = self.used.plus_one(from.used, class);
+        let used = if self.reuses_unknown {
+            from.used
+        } else {
+            self.used.plus_one(from.used, class)
+        };
         Some((
             number,
             Configuration {
@@ -292,8 +301,14 @@ impl<'a, const W: usize> Machine<'a, W> {
     }
 
     pub(super) fn exhausted(&self, why: Exhausted) -> SearchResult {
-        let reached = self.reached();
-        SearchResult::Exhausted { reached, why }
+        let stuck_at = self.plan.events.get(self.at).map(|event| match *event {
+            Event::Call(number) | Event::Return(number) => number,
+        });
+        SearchResult::Exhausted {
+            reached: self.reached(),
+            stuck_at,
+            why,
+        }
     }
 
     /// Describes the search states that remained when an operation could not take effect.

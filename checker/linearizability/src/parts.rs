@@ -15,6 +15,8 @@ pub struct Checked<State, Op> {
     pub refutation: Option<Refutation>,
     /// An operation of the first part that the search left open, and the limit that it reached.
     pub exhausted: Option<(usize, Exhausted)>,
+    /// The operation of that part that no order had included when the search ended.
+    pub stuck_at: Option<usize>,
 }
 
 impl<State, Op> From<Verdict<State, Op>> for Checked<State, Op> {
@@ -23,6 +25,7 @@ impl<State, Op> From<Verdict<State, Op>> for Checked<State, Op> {
             verdict,
             refutation: None,
             exhausted: None,
+            stuck_at: None,
         }
     }
 }
@@ -33,7 +36,13 @@ pub fn check<M: Model>(
     history: &[Operation<M::Op>],
     options: &Options,
 ) -> Verdict<M::State, M::Op> {
-    check_parts(model, history, &partition(model, history, options), options).verdict
+    let mut checked = check_parts(model, history, &partition(model, history, options), options);
+    if let (Verdict::Inconclusive { why, .. }, Some(index)) =
+        (&mut checked.verdict, checked.stuck_at)
+    {
+        *why += &format!(", with the search stuck at operation {index}");
+    }
+    checked.verdict
 }
 
 pub(super) fn partition<M: Model>(
@@ -76,7 +85,13 @@ pub fn check_parts<M: Model>(
                 Witness::of_dead_end(model, history, part, operation, survivors, work, options);
             Verdict::Violated { witness }.into()
         }
-        Err(NoOrder::Exhausted { part, reached, why }) => Checked {
+        Err(NoOrder::Exhausted {
+            part,
+            reached,
+            stuck_at,
+            why,
+        }) => Checked {
+            stuck_at,
             exhausted: part.first().map(|index| (*index, why)),
             ..inconclusive(reached, why.why())
         },
@@ -98,6 +113,7 @@ pub(super) enum NoOrder<'a, S> {
     Exhausted {
         part: &'a [usize],
         reached: usize,
+        stuck_at: Option<usize>,
         why: Exhausted,
     },
     Invalid(String),
@@ -119,7 +135,12 @@ pub(super) fn find_order<'a, M: Model>(
         if is_raised(options.stop) {
             let reached = orders.iter().map(Vec::len).sum();
             let why = Exhausted::Stopped;
-            return Err(NoOrder::Exhausted { part, reached, why });
+            return Err(NoOrder::Exhausted {
+                part,
+                reached,
+                stuck_at: None,
+                why,
+            });
         }
         match decide_or_refute(model, &start, part.iter().map(|index| &history[*index])) {
             Some(Decision::Order(order)) => {
@@ -154,15 +175,24 @@ pub(super) fn find_order<'a, M: Model>(
                     work,
                 });
             }
-            PartResult::Exhausted { reached, why } => {
+            PartResult::Exhausted {
+                reached,
+                stuck_at,
+                why,
+            } => {
                 partly_ordered += reached;
-                exhausted.get_or_insert((part, why));
+                exhausted.get_or_insert((part, stuck_at, why));
             }
         }
     }
-    if let Some((part, why)) = exhausted {
+    if let Some((part, stuck_at, why)) = exhausted {
         let reached = partly_ordered + orders.iter().map(Vec::len).sum::<usize>();
-        return Err(NoOrder::Exhausted { part, reached, why });
+        return Err(NoOrder::Exhausted {
+            part,
+            reached,
+            stuck_at,
+            why,
+        });
     }
 
     // Last, the model replays the order, whichever method has found it.

@@ -2,7 +2,7 @@
 //!
 //! Every open part gets a budget in proportion to its size, which grows from round to round. Each round starts afresh,
 //! so only the running searches hold memory, and the result does not depend on how threads are scheduled. The second
-//! round makes another [`Guess`] at the order.
+//! round makes another [`Guess`] at the order. From then on, each round first tries to [refute](refute_with_reuse) the part.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,7 +11,7 @@ use super::budget::{Allowance, Exhausted};
 use super::machine::SearchResult;
 use super::plan::{BYTES_PER_OPERATION, Guess};
 use super::replay::unfold;
-use super::search::search;
+use super::search::{refute_with_reuse, search};
 use super::transitions::prepare;
 use super::{Model, Operation, Options};
 
@@ -30,6 +30,7 @@ pub(super) enum PartResult<S> {
     },
     Exhausted {
         reached: usize,
+        stuck_at: Option<usize>,
         why: Exhausted,
     },
 }
@@ -43,6 +44,7 @@ pub(super) fn search_in_rounds<M: Model>(
 ) -> Vec<PartResult<M::State>> {
     let unsearched = |_| PartResult::Exhausted {
         reached: 0,
+        stuck_at: None,
         why: Exhausted::Configurations,
     };
     let mut results: Vec<_> = parts.iter().map(unsearched).collect();
@@ -69,7 +71,14 @@ pub(super) fn search_in_rounds<M: Model>(
             let share = u128::from(budget) * part.len() as u128 / u128::from(size.max(1));
             let mut allowance = Allowance::new(options, share as u64);
             allowance.bytes_max /= workers;
-            let result = search_part(model, history, part, guess, &mut allowance);
+            let result = search_part(
+                model,
+                history,
+                part,
+                guess,
+                round > 0 || is_last,
+                &mut allowance,
+            );
             let is_violated = matches!(result, PartResult::DeadEnd { .. });
             searched[position].get_or_init(|| (result, share as u64 - allowance.left));
             is_violated
@@ -135,11 +144,13 @@ fn search_part<M: Model>(
     history: &[Operation<M::Op>],
     part: &[usize],
     guess: Guess,
+    tries_reuse: bool,
     allowance: &mut Allowance,
 ) -> PartResult<M::State> {
     if part.len() * BYTES_PER_OPERATION > allowance.bytes_max {
         return PartResult::Exhausted {
             reached: 0,
+            stuck_at: None,
             why: Exhausted::Bytes,
         };
     }
@@ -148,6 +159,14 @@ fn search_part<M: Model>(
     let index = |number: u32| plan.index[number as usize];
     let indexes = |numbers: Vec<u32>| numbers.into_iter().map(index).collect();
     let budget = allowance.left;
+    if tries_reuse && let Some(dead_end) = refute_with_reuse(&plan, &mut transitions, allowance) {
+        return PartResult::DeadEnd {
+            operation: index(dead_end.number),
+            work: budget - allowance.left,
+            // Its states may be impossible.
+            survivors: Vec::new(),
+        };
+    }
     match search(&plan, &mut transitions, allowance) {
         SearchResult::Order(path) => PartResult::Order(indexes(unfold(&plan, &transitions, &path))),
         SearchResult::DeadEnd(dead_end) => {
@@ -160,6 +179,14 @@ fn search_part<M: Model>(
                     .collect(),
             }
         }
-        SearchResult::Exhausted { reached, why } => PartResult::Exhausted { reached, why },
+        SearchResult::Exhausted {
+            reached,
+            stuck_at,
+            why,
+        } => PartResult::Exhausted {
+            reached,
+            stuck_at: stuck_at.map(index),
+            why,
+        },
     }
 }

@@ -1,9 +1,11 @@
 //! Chooses between breadth-first and best-first search for a part of a history.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
 use super::best_first;
 use super::budget::{Allowance, Exhausted};
 use super::frontier::{Walk, WalkResult};
-use super::machine::{Machine, SearchResult};
+use super::machine::{DeadEnd, Machine, SearchResult};
 use super::plan::Plan;
 use super::transitions::Transitions;
 
@@ -17,6 +19,9 @@ pub(super) const NARROW: usize = 128;
 /// The number of simultaneously possible search states above which the search goes best-first.
 const NARROW_FRONTIER: usize = 16;
 
+/// [`refute_with_reuse`] gets one in this many of the search states that are left.
+const REUSE_DIVISOR: u64 = 2;
+
 /// Searches for a linearization of one independent part of a history.
 pub(super) fn search(
     plan: &Plan,
@@ -28,8 +33,35 @@ pub(super) fn search(
         slots if slots <= SLOTS_MAX => search_in::<64>(plan, transitions, allowance),
         _ => SearchResult::Exhausted {
             reached: 0,
+            stuck_at: None,
             why: Exhausted::Overlap,
         },
+    }
+}
+
+/// Looks for a violation that remains if operations with unknown results may take effect repeatedly, with a part of the allowance.
+///
+/// Counting which of them each order has used is what makes a search among many timeouts hard. Without the counts, few search
+/// states remain. An order that this finds proves nothing, and its states may be impossible, so the model may even panic.
+pub(super) fn refute_with_reuse(
+    plan: &Plan,
+    transitions: &mut dyn Transitions,
+    allowance: &mut Allowance,
+) -> Option<DeadEnd> {
+    if plan.classes.is_empty() || plan.slots > NARROW {
+        return None;
+    }
+    let reserved = allowance.left - allowance.left / REUSE_DIVISOR;
+    allowance.left -= reserved;
+    let mut machine = Machine::<2>::new(plan, transitions);
+    machine.reuses_unknown = true;
+    let result = catch_unwind(AssertUnwindSafe(|| {
+        walk(machine, NARROW_FRONTIER, allowance)
+    }));
+    allowance.left += reserved;
+    match result {
+        Ok(SearchResult::DeadEnd(dead_end)) => Some(dead_end),
+        _ => None,
     }
 }
 

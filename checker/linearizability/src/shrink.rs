@@ -4,6 +4,7 @@
 //! to check than the original. Shrinking therefore cuts off the history's start first, and its budget follows the work
 //! that the verdict took.
 
+use std::cmp::Reverse;
 use std::collections::HashSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -13,7 +14,7 @@ use super::machine::SearchResult;
 use super::methods::{Decision, Refutation};
 use super::parts::decide_or_refute;
 use super::plan::Event;
-use super::search::search;
+use super::search::{refute_with_reuse, search};
 use super::transitions::prepare;
 use super::{Model, Operation, Options};
 
@@ -41,6 +42,9 @@ const CUT_CALLS_MAX: usize = 256;
 
 /// A counterexample from the initial state is preferred if it has at most this many operations, with or without results.
 pub(super) const OPERATIONS_MAX: usize = 24;
+
+/// How many of the last results are tried by themselves.
+const RECENT_RESULTS: [usize; 3] = [4, 16, 64];
 
 /// Minimizing takes at least about this many attempts.
 const ATTEMPTS_MIN: u64 = 32;
@@ -98,6 +102,14 @@ pub(super) fn shrink_dead_end<M: Model>(
     } else {
         None
     };
+    if earlier > RESULTS_MAX
+        && cut.as_ref().is_none_or(|cut| cut.results() > RESULTS_MAX)
+        && let Some(recent) = shrinker.recent(part, repetition)
+    {
+        return cut
+            .filter(|cut| cut.results() < recent.results())
+            .unwrap_or(recent);
+    }
     // A long history cannot be minimized within the budget, since each attempt reads all of it.
     let is_long = earlier as u64 * ATTEMPTS_MIN > BASE_BUDGET;
     match cut {
@@ -241,6 +253,35 @@ impl<'a, M: Model> Shrinker<'a, M> {
         self.core(is_minimal)
     }
 
+    /// Looks for a counterexample from the initial state that has only the last few results.
+    fn recent(&mut self, part: &[usize], budget: u64) -> Option<Core<M::State, M::Op>> {
+        let history = self.history;
+        self.starts = vec![Start::initial(self.model)];
+        self.begin(part, history[self.failed].ret?);
+        let mut latest: Vec<_> = (0..self.kept.len()).filter(|&i| self.kept[i]).collect();
+        latest.sort_by_key(|&i| Reverse(history[self.called[i]].ret));
+        let mut kept = vec![false; self.kept.len()];
+        // Each attempt reads the whole history.
+        self.left = budget.saturating_add(self.called.len() as u64 * ATTEMPTS_MIN);
+        for count in RECENT_RESULTS {
+            latest.iter().take(count).for_each(|&i| kept[i] = true);
+            let left = self.left;
+            self.attempt = budget / RECENT_RESULTS.len() as u64;
+            if self.is_violated(&kept) == Some(true) {
+                self.attempt = attempt(left - self.left);
+                self.left = self.left.max(
+                    self.attempt
+                        .saturating_mul(ATTEMPTS_MIN)
+                        .min(self.options.core_max),
+                );
+                self.kept = kept;
+                let is_minimal = self.minimise();
+                return Some(self.core(is_minimal));
+            }
+        }
+        None
+    }
+
     /// Tries counterexamples that start shortly before the failing operation, and returns the smallest. The budgets are for
     /// finding their start states, and for the rest.
     fn cut(
@@ -360,7 +401,12 @@ impl<'a, M: Model> Shrinker<'a, M> {
             let (plan, mut transitions) =
                 prepare(self.model, start.state.clone(), &operations, &part);
             // Without some writes, an order can reach states that the history cannot, and the model may not expect them.
-            let attempt = AssertUnwindSafe(|| search(&plan, &mut transitions, &mut allowance));
+            let attempt = AssertUnwindSafe(|| {
+                match refute_with_reuse(&plan, &mut transitions, &mut allowance) {
+                    Some(dead_end) => SearchResult::DeadEnd(dead_end),
+                    None => search(&plan, &mut transitions, &mut allowance),
+                }
+            });
             let found = catch_unwind(attempt);
             self.left -= limit - allowance.left;
             match found.ok()? {
@@ -432,6 +478,14 @@ impl<'a, M: Model> Shrinker<'a, M> {
         if self.is_dead(&self.kept) {
             operations.retain(|core| core.operation.ret.is_some());
         }
+        // An operation that every start has applied is in the past.
+        operations.retain(|core| {
+            core.operation.ret.is_some()
+                || !self
+                    .starts
+                    .iter()
+                    .all(|start| start.done.contains(&core.index))
+        });
         let all: Vec<_> = operations.iter().map(|core| &core.operation).collect();
         let mut stays = vec![true; operations.len()];
         for unobserved in self.model.unobserved(&all) {

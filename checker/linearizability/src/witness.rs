@@ -9,10 +9,11 @@ use super::{Model, Operation, Options, StartingAt};
 #[derive(Clone, Debug, PartialEq)]
 pub struct Witness<State, Op> {
     /// The history index of the operation that no order can include. Its result is part of the
-    /// [counterexample](Self::core). Everything that returned before it can be ordered, unless that depends on its result.
+    /// [counterexample](Self::core). Everything that returned before it can be ordered, unless that depends on its result
+    /// or on how many operations with unknown results there are.
     pub operation: usize,
     /// The first few states that are reachable just before that operation. Empty if the violation was found without a
-    /// search, and a short one finds no order up to it.
+    /// full search, and a short one finds no order up to it.
     pub survivors: Vec<Survivor<State>>,
     /// A small counterexample: operations that are not linearizable on their own, in call order. A few keep their
     /// results; the other writes have theirs erased, and the other reads are dropped. This preserves every legal order,
@@ -148,6 +149,9 @@ impl<State: Clone, Op: Clone> Witness<State, Op> {
         if !core.has_result_of(operation) {
             // The search was stuck because of a result that only came later, and shrinking has kept that one.
             operation = core.last_result().unwrap_or(operation);
+            survivors.clear();
+        }
+        if survivors.is_empty() {
             survivors = find_survivor(model, history, part, operation, options);
         }
         Self::new(model, history, part, operation, survivors, core)

@@ -35,10 +35,7 @@ pub(crate) fn html(recorded: &Recorded<'_>, history: &History, story: &Story) ->
                     }
                 }
             }
-            @match &history.command {
-                Some(command) => (document::command(command)),
-                None => p.small { "The history names no processes, so each operation is shown on the first that is idle." },
-            }
+            @if let Some(command) = &history.command { (document::command(command)) }
             @if let Some(command) = &history.inspect_command {
                 p.small { (MEMBERS_NOT_CHECKED) }
                 (document::command(command))

@@ -40,6 +40,8 @@ pub(crate) enum Anomaly {
     None,
     Early,
     Late,
+    /// A late read returns the initial state, as if the key were lost.
+    Lost,
 }
 
 #[derive(Clone, Copy)]
@@ -86,6 +88,7 @@ impl Case {
             Anomaly::None => "none",
             Anomaly::Early => "early",
             Anomaly::Late => "late",
+            Anomaly::Lost => "lost",
         };
         format!(
             "{workload}/{}/{}/{}%/{anomaly}",
@@ -135,7 +138,7 @@ pub(crate) const COMPARED: &[Case] = &[
     Case::new(Workload::SetFinal, 10, 1_000, 2, Anomaly::Late),
 ];
 
-/// Every own model, with each number of clients and share of timeouts, valid and with a stale read.
+/// Every own model, with each number of clients and share of timeouts, valid and with a stale read. Two also lose their keys.
 pub(crate) fn own() -> Vec<Case> {
     use OwnModel::{Bank, Cas, Counter, Log, Maybe, Transactions, Versioned};
     let mut cases = Vec::new();
@@ -144,6 +147,11 @@ pub(crate) fn own() -> Vec<Case> {
             let case = |anomaly| Case::new(Workload::Own(model), clients, 2_000, percent, anomaly);
             cases.extend([Anomaly::None, Anomaly::Late].map(case));
         }
+    }
+    // About 60, 100 and 200 timeouts.
+    for percent in [3, 5, 10] {
+        let case = |model| Case::new(Workload::Own(model), 5, 2_000, percent, Anomaly::Lost);
+        cases.extend([Cas, Transactions].map(case));
     }
     cases
 }

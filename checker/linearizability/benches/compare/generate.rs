@@ -62,7 +62,7 @@ pub(crate) fn generate<M: Model>(
     match case.anomaly {
         Anomaly::None => {}
         Anomaly::Early => plant(&object, &mut records, case.operations / 20),
-        Anomaly::Late => plant(&object, &mut records, case.operations * 19 / 20),
+        Anomaly::Late | Anomaly::Lost => plant(&object, &mut records, case.operations * 19 / 20),
     }
     records.retain(|record| !record.has_failed);
     records

@@ -19,8 +19,6 @@ use std::str::FromStr;
 use cases::{Anomaly, Case};
 use measure::{Measurement, Outcome, in_child};
 
-/// Shorter times of `porcupine-rs` are left out of the ratios.
-const RATIO_SECONDS_MIN: f64 = 0.01;
 const GROWTH_SECONDS_MAX: f64 = 20.0;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -161,39 +159,23 @@ fn summarize(checkers: &[Checker], rows: &[Vec<Measurement>]) {
     else {
         return;
     };
-    let slow = rows
+    let both = rows
         .iter()
-        .filter(|row| row[porcupine].seconds > RATIO_SECONDS_MIN)
-        .filter(|row| row.iter().any(Measurement::is_decided));
-    // Giving up early is not a speedup.
-    let ratio = |row: &Vec<Measurement>| {
-        if row[0].is_decided() {
-            row[porcupine].seconds / row[0].seconds
-        } else {
-            0.0
-        }
-    };
-    println!(
-        "speedup where porcupine-rs needs over {RATIO_SECONDS_MIN} s (0 if only another decides):"
-    );
-    print_ratios(
-        "counting its time up to a limit",
-        slow.clone().map(ratio).collect(),
-    );
-    print_ratios(
-        "only rows that it decides",
-        slow.filter(|row| row[porcupine].is_decided())
-            .map(ratio)
+        .filter(|row| row[0].is_decided() && row[porcupine].is_decided());
+    print_speedups(
+        both.map(|row| row[porcupine].seconds / row[0].seconds)
             .collect(),
     );
 }
 
-fn print_ratios(label: &str, mut ratios: Vec<f64>) {
+fn print_speedups(mut ratios: Vec<f64>) {
     ratios.sort_by(f64::total_cmp);
     let count = ratios.len();
     if let Some(minimum) = ratios.first() {
         let median = ratios[(count - 1) / 2].midpoint(ratios[count / 2]);
-        println!("  {label}: median {median:.1}, minimum {minimum:.1}, of {count}");
+        println!(
+            "speedup on all that both decide: median {median:.1}, minimum {minimum:.1}, of {count}"
+        );
     }
 }
 

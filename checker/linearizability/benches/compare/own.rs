@@ -388,7 +388,7 @@ impl Simulated for Maybe {
     }
 }
 
-/// With an anomaly, one read in the last third returns the state of a third as many operations.
+/// With an anomaly, one read in the last third returns the state of a third as many operations, or the initial state.
 pub(crate) fn generate<M: Simulated>(model: &M, case: &Case, seed: u64) -> Vec<Operation<M::Op>> {
     const DELAY: u64 = 500;
     let rng = &mut ChaCha8Rng::seed_from_u64(seed);
@@ -407,7 +407,11 @@ pub(crate) fn generate<M: Simulated>(model: &M, case: &Case, seed: u64) -> Vec<O
         let key = rng.random_range(0..M::KEYS);
         past.push(states.clone());
         history.push(if rng.random_bool(0.5) {
-            let old = &past[index / 3][key];
+            let old = &past[if case.anomaly == Anomaly::Lost {
+                0
+            } else {
+                index / 3
+            }][key];
             let is_stale = needs_anomaly && index > 2 * case.operations / 3 && *old != states[key];
             needs_anomaly &= !is_stale;
             let seen = if is_stale { old } else { &states[key] };

@@ -10,6 +10,17 @@ use crate::import::Objects;
 
 const STATES_MAX: usize = 4;
 
+pub(super) fn describe_stuck<M: Describe>(all: &Objects<M::Op>, operation: usize) -> String {
+    let writer = Writer::<M> {
+        all,
+        failed: operation,
+    };
+    format!(
+        "The search was stuck at {}",
+        writer.line(operation).trim_start()
+    )
+}
+
 pub(super) fn describe_violation<M: Describe>(
     model: &M,
     all: &Objects<M::Op>,

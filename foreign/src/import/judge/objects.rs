@@ -1,6 +1,6 @@
 //! Checks each independent object of a history (such as one register) with the generic checker.
 
-use super::counterexample::describe_violation;
+use super::counterexample::{describe_stuck, describe_violation};
 use super::observed::Observation;
 use super::words::Describe;
 use super::{Judged, Options, report};
@@ -61,10 +61,13 @@ pub(super) fn judge<M: Describe<Op: Observation>>(
                 .unwrap_or_default();
             let title =
                 format!("inconclusive{on} after ordering {reached} of {total} operations: {why}");
+            let stuck = checked
+                .stuck_at
+                .map(|index| describe_stuck::<M>(all, index));
             let advice = checked.exhausted.map(|(_, limit)| advise(limit));
             with_finding(
                 Verdict::Inconclusive,
-                Finding::new(title, advice.into_iter().collect()),
+                Finding::new(title, stuck.into_iter().chain(advice).collect()),
             )
         }
     };
