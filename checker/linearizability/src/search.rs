@@ -20,7 +20,10 @@ pub(super) const NARROW: usize = 128;
 const NARROW_FRONTIER: usize = 16;
 
 /// [`refute_with_reuse`] gets one in this many of the search states that are left.
-const REUSE_DIVISOR: u64 = 2;
+const REUSE_DIVISOR: u64 = 4;
+
+/// It gives up beyond this many simultaneous search states. Repeated writes lead some models, such as a counter, to ever new ones.
+const REUSE_FRONTIER_MAX: usize = 1_024;
 
 /// Searches for a linearization of one independent part of a history.
 pub(super) fn search(
@@ -56,11 +59,16 @@ pub(super) fn refute_with_reuse(
     let mut machine = Machine::<2>::new(plan, transitions);
     machine.reuses_unknown = true;
     let result = catch_unwind(AssertUnwindSafe(|| {
-        walk(machine, NARROW_FRONTIER, allowance)
+        Walk::new(&mut machine).until(
+            plan.events.len(),
+            REUSE_FRONTIER_MAX,
+            &mut machine,
+            allowance,
+        )
     }));
     allowance.left += reserved;
     match result {
-        Ok(SearchResult::DeadEnd(dead_end)) => Some(dead_end),
+        Ok(WalkResult::DeadEnd(dead_end)) => Some(dead_end),
         _ => None,
     }
 }

@@ -105,10 +105,9 @@ pub(super) fn shrink_dead_end<M: Model>(
     if earlier > RESULTS_MAX
         && cut.as_ref().is_none_or(|cut| cut.results() > RESULTS_MAX)
         && let Some(recent) = shrinker.recent(part, repetition)
+        && recent.results() <= RESULTS_MAX
     {
-        return cut
-            .filter(|cut| cut.results() < recent.results())
-            .unwrap_or(recent);
+        return recent;
     }
     // A long history cannot be minimized within the budget, since each attempt reads all of it.
     let is_long = earlier as u64 * ATTEMPTS_MIN > BASE_BUDGET;
@@ -174,6 +173,8 @@ struct Shrinker<'a, M: Model> {
     /// How many search states all remaining attempts may create together. `attempt` is the limit for one attempt.
     left: u64,
     attempt: u64,
+    /// What is left for refuting the attempts that exceed their limit.
+    reuse_budget: u64,
     /// The operation that could not take effect.
     failed: usize,
     /// The time at which the counterexample ends.
@@ -198,6 +199,7 @@ impl<'a, M: Model> Shrinker<'a, M> {
             options,
             left: 0,
             attempt: 0,
+            reuse_budget: options.core_max,
             failed,
             end: history[failed].ret.unwrap_or(u64::MAX),
             starts: vec![Start::initial(model)],
@@ -401,14 +403,18 @@ impl<'a, M: Model> Shrinker<'a, M> {
             let (plan, mut transitions) =
                 prepare(self.model, start.state.clone(), &operations, &part);
             // Without some writes, an order can reach states that the history cannot, and the model may not expect them.
-            let attempt = AssertUnwindSafe(|| {
-                match refute_with_reuse(&plan, &mut transitions, &mut allowance) {
-                    Some(dead_end) => SearchResult::DeadEnd(dead_end),
-                    None => search(&plan, &mut transitions, &mut allowance),
-                }
-            });
+            let attempt = AssertUnwindSafe(|| search(&plan, &mut transitions, &mut allowance));
             let found = catch_unwind(attempt);
             self.left -= limit - allowance.left;
+            if let Ok(SearchResult::Exhausted { .. }) = found {
+                let mut allowance = Allowance::new(self.options, self.reuse_budget);
+                let is_refuted =
+                    refute_with_reuse(&plan, &mut transitions, &mut allowance).is_some();
+                self.reuse_budget = allowance.left;
+                if is_refuted {
+                    continue;
+                }
+            }
             match found.ok()? {
                 SearchResult::DeadEnd(_) => {}
                 SearchResult::Order(_) => return Some(false),

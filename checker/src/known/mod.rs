@@ -48,6 +48,6 @@ pub use likeness::Likeness;
 pub(crate) use members::{Members, Names, involved, leader_before, with_copies};
 pub use preconditions::{PRECONDITIONS, Precondition, writes_with_rejectable_read};
 pub(crate) use preconditions::{loses_power, select_effects, select_preconditions};
-pub use signature::{AFTER_MEMBERSHIP_CHANGE, Signature, fingerprint};
+pub use signature::{AFTER_MEMBERSHIP_CHANGE, Signature, fingerprint, is_fingerprint};
 pub use symptom::{DiskSymptom, Symptom};
 pub use target::{Relation, Target};

@@ -148,7 +148,7 @@ impl Signature {
                     .facts
                     .missing
                     .is_some_and(|kind| self.missing.contains(&kind)))
-            && finding.says.contains(&self.says)
+            && mentions(&finding.says, &self.says)
             && self.has_site(site)
     }
 
@@ -335,8 +335,11 @@ impl Signature {
     fn matches_kind(&self, kind: &Kind) -> bool {
         // Old verdicts that lack the request also lack the field.
         let empty_matches_any = !self.is_kind_only() || kind.request.is_empty();
-        let matches =
-            |wanted: &String, actual| wanted == actual || wanted.is_empty() && empty_matches_any;
+        let matches = |wanted: &String, actual: &String| {
+            wanted == actual
+                || wanted.is_empty() && empty_matches_any
+                || is_fingerprint(wanted) && *wanted == fingerprint_of_text(actual)
+        };
         (self.what.contains(&kind.what) || self.what.is_empty() && !self.is_kind_only())
             && matches(&self.request, &kind.request)
             && matches(&self.field, &kind.field)
@@ -349,12 +352,30 @@ impl Signature {
 
 /// The FNV-1a hash of the innermost function of a crash site, in hexadecimal.
 pub fn fingerprint(site: &str) -> String {
-    let hash = innermost_function(site)
-        .bytes()
-        .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-            (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-        });
+    fingerprint_of_text(innermost_function(site))
+}
+
+fn fingerprint_of_text(text: &str) -> String {
+    let hash = text.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
+    });
     format!("{hash:016x}")
+}
+
+/// Whether a text has the form of a fingerprint.
+#[doc(hidden)]
+pub fn is_fingerprint(text: &str) -> bool {
+    text.len() == 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+/// Whether a message contains a text, or a few consecutive words of which that is the fingerprint.
+fn mentions(message: &str, text: &str) -> bool {
+    const WORDS_MAX: usize = 6;
+    let words: Vec<_> = message.split([' ', '"', '=']).collect();
+    let mut phrases = (1..=WORDS_MAX).flat_map(|length| words.windows(length));
+    message.contains(text)
+        || is_fingerprint(text)
+            && phrases.any(|phrase| fingerprint_of_text(&phrase.join(" ")) == text)
 }
 
 /// Formats a finding's kind, request type, request options and field for a message, for example
@@ -740,5 +761,24 @@ mod tests {
         assert!(by("away", &["m3"], &[]) && !by("away", &["m1"], &[]));
         assert!(by("compacted-past", &[], &[4, 9]) && !by("compacted-past", &[], &[6]));
         assert!(!by("out-of-space", &["m1"], &[]) && !by("tls", &["m1"], &[]));
+    }
+
+    #[test]
+    fn a_fingerprint_stands_for_words_of_a_message_and_for_a_request() {
+        let phrase = fingerprint_of_text("store: no key");
+        assert!(mentions("failed to apply: store: no key", &phrase));
+        assert!(!mentions("failed to apply: store: no lease", &phrase));
+        let signature = Signature {
+            what: vec!["hash".into()],
+            request: fingerprint_of_text("KV/Put"),
+            ..Signature::default()
+        };
+        let kind = |request: &str| Kind {
+            what: "hash".into(),
+            request: request.into(),
+            ..Kind::default()
+        };
+        assert!(signature.matches_kind(&kind("KV/Put")));
+        assert!(!signature.matches_kind(&kind("KV/Txn")));
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! These are warnings and not errors, because a file may have been written for another version.
 
-use checker::known::Signature;
+use checker::known::{Signature, is_fingerprint};
 use checker::verdict::FindingKind;
 
 use super::Bug;
@@ -53,7 +53,7 @@ fn in_signature(signature: &Signature, methods: &[&str]) -> Vec<String> {
         .iter()
         .filter_map(|kind| unknown("what", kind, &kinds()))
         .collect();
-    if !request.is_empty() {
+    if !request.is_empty() && !is_fingerprint(request) {
         warnings.extend(unknown(
             "request",
             request,
@@ -136,6 +136,7 @@ mod tests {
         let is_exact = |kind: &String| NAME_THEIR_CAUSE.contains(&kind.as_str());
         !signature.site.is_empty()
             || !signature.request.is_empty()
+            || is_fingerprint(&signature.says)
             || !signature.field.is_empty()
             || STATE_THEIR_CAUSE
                 .iter()
