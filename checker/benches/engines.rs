@@ -1,12 +1,6 @@
 //! Benchmarks the checker's engines on generated histories, and a naive search on the largest of
 //! those that it can finish. Measures thread CPU time, because every engine is single-threaded and
 //! the machine may be busy.
-//!
-//! The comparison with Porcupine in `docs/performance.md` is a separate measurement, of `history-jsonl` files. In its
-//! histories, puts and gets have equal shares, and values and revisions are unique. A request takes 1 ms plus an
-//! exponential 4 ms, and a client pauses for an exponential 1 ms. Porcupine has a hashed model of the keys and the
-//! revision, and one partition. As imported `compact-jsonl` files, the same histories take 30 to 40 % of gauntlet's
-//! time, because only linearizability is checked unless that check fails.
 
 #[path = "support/plain.rs"]
 mod plain;

@@ -8,8 +8,6 @@
 //! | --- | --- | --- | --- | --- | --- |
 //! | 10,000 | 12,970 | 0.43 MB | 0.3 s | 22–43 ms | 44 ms |
 //! | 100,000 | 125,044 | 2.74 MB | 1.0 s | 51–90 ms | 54 ms |
-//!
-//! `docs/performance.md` has the figures for a million requests.
 
 #[allow(dead_code, reason = "shared with the browser tests")]
 #[path = "../tests/browser/devtools.rs"]

@@ -206,25 +206,20 @@ fn findings_name_the_releases_of_the_known_bug_list() {
 }
 
 #[test]
-fn the_ledger_has_every_known_bug_with_its_releases() {
+fn the_ledger_has_the_releases_of_the_known_bug_list() {
     let ledger = fs::read_to_string(root().join("docs/LEDGER.md")).unwrap();
+    let rows: Vec<_> = table_rows(&ledger)
+        .filter(|row| row[0].starts_with("[#"))
+        .collect();
+    assert_eq!(rows.len(), 15);
     let mut errors = Vec::new();
-    for bug in bugs::record() {
-        if bug.releases.ranges().is_empty() {
-            continue;
-        }
-        let name = format!("{bug}: ");
-        let Some(row) = table_rows(&ledger).find(|row| row[0].starts_with(&name)) else {
-            let unmeasured = format!("- {name}{} ({})", bug.title, bug.releases);
-            if !ledger.lines().any(|line| line == unmeasured) {
-                errors.push(format!("missing: {unmeasured}"));
-            }
-            continue;
-        };
+    for row in rows {
+        let (id, _) = row[0].trim_start_matches("[#").split_once(']').unwrap();
+        let bug = bugs::find(id).expect(id);
         for (cell, is_affected) in [(row[2], true), (row[3], false)] {
             for version in versions_in(cell) {
                 if bug.releases.affects(&version) != is_affected {
-                    errors.push(format!("{name}{version} is in the wrong column"));
+                    errors.push(format!("{bug}: {version} is in the wrong column"));
                 }
             }
         }

@@ -224,7 +224,7 @@ fn auth_stale_permissions_follows_the_recipe() {
     }
 }
 
-/// These scenarios were measured to be violated in nearly every run (see LEDGER.md). All others
+/// These scenarios were measured to be violated in nearly every run by `gauntlet ledger`. All others
 /// hold.
 #[test]
 fn expected_verdicts_match_the_measurements_on_each_release() {

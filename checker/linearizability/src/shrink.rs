@@ -104,7 +104,7 @@ pub(super) fn shrink_dead_end<M: Model>(
     };
     if earlier > RESULTS_MAX
         && cut.as_ref().is_none_or(|cut| cut.results() > RESULTS_MAX)
-        && let Some(recent) = shrinker.recent(part, repetition)
+        && let Some(recent) = shrinker.recent(part, budget.min(BASE_BUDGET))
         && recent.results() <= RESULTS_MAX
     {
         return recent;

@@ -575,3 +575,92 @@ fn a_violation_is_reported_even_if_the_model_panics_without_some_writes() {
     let verdict = check(&Balance, &history, &Options::default());
     assert!(matches!(verdict, Verdict::Violated { .. }), "{verdict}");
 }
+
+mod timeouts {
+    use linearizability::{Model, Operation, Options, Verdict, check};
+
+    /// An operation is `(is_write, value)`.
+    #[derive(Clone)]
+    struct OwnRegister;
+
+    impl Model for OwnRegister {
+        type State = u64;
+        type Op = (bool, u64);
+
+        fn initial(&self) -> u64 {
+            0
+        }
+
+        fn step(&self, &stored: &u64, &(is_write, value): &Self::Op) -> Option<u64> {
+            (is_write || value == stored).then_some(value)
+        }
+    }
+
+    /// Each round has a write of one of five values that times out, two overlapping writes, and a read of one of the five. The
+    /// last read finds the register empty.
+    fn lost_key(rounds: u64) -> Vec<Operation<(bool, u64)>> {
+        let mut history = Vec::new();
+        for round in 0..rounds {
+            let at = 10 * round;
+            history.push(Operation::unknown((true, 1 + round % 5), at));
+            history.push(Operation::completed((true, 1 + round * 3 % 5), at, at + 4));
+            history.push(Operation::completed(
+                (true, 1 + round * 2 % 5),
+                at + 1,
+                at + 5,
+            ));
+            history.push(Operation::completed(
+                (false, 1 + round * 2 % 5),
+                at + 2,
+                at + 6,
+            ));
+        }
+        history.push(Operation::completed(
+            (false, 0),
+            10 * rounds,
+            10 * rounds + 1,
+        ));
+        history
+    }
+
+    fn within(configurations_max: u64) -> Options<'static> {
+        Options {
+            configurations_max,
+            ..Options::default()
+        }
+    }
+
+    #[test]
+    fn a_lost_key_among_many_timeouts_has_a_short_counterexample() {
+        let history = lost_key(150);
+        let Verdict::Violated { witness } = check(&OwnRegister, &history, &within(1_000_000))
+        else {
+            panic!("the key is lost");
+        };
+        assert_eq!(witness.operation, history.len() - 1);
+        let results = witness.core.iter().filter_map(|core| core.operation.ret);
+        assert!(results.count() <= 2, "{witness}");
+    }
+
+    #[test]
+    fn an_inconclusive_verdict_names_an_operation() {
+        let text = check(&OwnRegister, &lost_key(150), &within(50)).to_string();
+        assert!(text.contains("stuck at operation"), "{text}");
+    }
+
+    #[test]
+    fn a_write_that_every_start_has_applied_is_not_also_optional() {
+        let mut history = vec![
+            Operation::unknown((true, 999), 0),
+            Operation::completed((false, 999), 1, 2),
+        ];
+        history.extend((1..=100).map(|n| Operation::completed((true, n), 10 * n, 10 * n + 5)));
+        history.push(Operation::completed((false, 98), 2_000, 2_005));
+        let text = check(&OwnRegister, &history, &Options::default()).to_string();
+        assert!(text.contains("not linearizable"), "{text}");
+        assert!(
+            !(text.contains("operation 0 applied") && text.contains("operation 0, from")),
+            "{text}"
+        );
+    }
+}
