@@ -74,10 +74,9 @@ impl<State: Debug, Op: Debug> Display for Witness<State, Op> {
             "From the state {}, no order explains:",
             starts.join(" or ")
         )?;
-        let (required, optional): (Vec<_>, Vec<_>) = self
-            .core
-            .iter()
-            .partition(|core| core.operation.ret.is_some());
+        let core = self.core.iter();
+        let required: Vec<_> = core.filter(|core| core.operation.ret.is_some()).collect();
+        let optional = self.optional_operations();
         self.list(f, &required)?;
         if !optional.is_empty() {
             // A model that cannot forget results still relies on those of these operations.

@@ -484,14 +484,6 @@ impl<'a, M: Model> Shrinker<'a, M> {
         if self.is_dead(&self.kept) {
             operations.retain(|core| core.operation.ret.is_some());
         }
-        // An operation that every start has applied is in the past.
-        operations.retain(|core| {
-            core.operation.ret.is_some()
-                || !self
-                    .starts
-                    .iter()
-                    .all(|start| start.done.contains(&core.index))
-        });
         let all: Vec<_> = operations.iter().map(|core| &core.operation).collect();
         let mut stays = vec![true; operations.len()];
         for unobserved in self.model.unobserved(&all) {

@@ -101,6 +101,17 @@ impl Refutation {
     }
 }
 
+impl<State, Op> Witness<State, Op> {
+    /// The operations of the counterexample that may still take effect, or never. Those that every start has applied are past.
+    #[doc(hidden)]
+    pub fn optional_operations(&self) -> Vec<&CoreOperation<Op>> {
+        let is_past = |index| self.starts.iter().all(|start| start.done.contains(index));
+        let core = self.core.iter();
+        core.filter(|core| core.operation.ret.is_none() && !is_past(&core.index))
+            .collect()
+    }
+}
+
 impl<State: Clone, Op: Clone> Witness<State, Op> {
     fn new<M: Model<State = State, Op = Op>>(
         model: &M,

@@ -181,10 +181,7 @@ fn describe_context<State: Debug, Op>(
         }
         lines.push(line + ".");
     }
-    let optional = witness
-        .core
-        .iter()
-        .filter(|core| core.operation.ret.is_none());
+    let optional = witness.optional_operations().into_iter();
     let optional: Vec<_> = optional.map(|core| core.index).collect();
     if !optional.is_empty() {
         lines
