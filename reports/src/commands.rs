@@ -17,14 +17,16 @@ pub(crate) const RERUN_CAVEAT: &str = "The same plan gives the same requests and
 /// The command that repeats the plan in `source`. If the store needs consent, the reader has to name it.
 #[doc(hidden)]
 pub fn reproduce_from(source: &str, plan: &Plan) -> String {
+    reproduce_elsewhere(source, plan) + &known_flag()
+}
+
+/// Like [`reproduce_from`], for a reader who has no other file from this machine.
+#[doc(hidden)]
+pub fn reproduce_elsewhere(source: &str, plan: &Plan) -> String {
     let needs_store = plan.needs_consent().contains(&plan.store.spec.as_str())
         && plan.store.kind == StoreKind::Etcd;
     let store = if needs_store { " --store BINARY" } else { "" };
-    format!(
-        "gauntlet reproduce {}{store}{}",
-        quoted(source),
-        known_flag()
-    )
+    format!("gauntlet reproduce {}{store}", quoted(source))
 }
 
 /// This process's `--known` flag after a space, or nothing. Without it, a rerun takes the user's known bugs for new ones.

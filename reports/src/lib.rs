@@ -64,8 +64,8 @@ mod witness;
 pub use carried::{embed_target, plan_in, shown_in, target_in, verdict_in};
 pub use clock::{grouped, moment};
 pub use commands::{
-    allow_flags, are_of_crash_states, quoted, reproduce_from, reproduce_trusted, rerun_flags,
-    restarts_kept_state, typed,
+    allow_flags, are_of_crash_states, quoted, reproduce_elsewhere, reproduce_from,
+    reproduce_trusted, rerun_flags, restarts_kept_state, typed,
 };
 pub use crash_states::kept_state_commands;
 pub use faults::NO_EFFECT;

@@ -15,6 +15,7 @@ mod defragmentation;
 mod effects;
 mod emptied;
 mod membership;
+mod permission_race;
 mod power_loss;
 mod rejected_reads;
 mod renewals;
@@ -178,8 +179,8 @@ preconditions! {
         = snapshots::leader_received_snapshot, kind: Event, crash: Never, carries: Common;
     ChangedAccounts "changed-accounts" "users or roles were changed while the faulty member was in the cluster"
         = snapshots::changed_accounts, kind: Event, crash: Never, carries: Common;
-    AppliedAccountChange "applied-account-change" "users or roles were changed during traffic, and no faulty member has since restarted or received a snapshot"
-        = snapshots::applied_account_change, kind: Event, crash: Never, carries: Common;
+    ReadDuringPermissionChange "read-during-permission-change" "a user's read through a faulty member overlapped a change of permissions, and that member has not since restarted or received a snapshot"
+        = permission_race::read_during_permission_change, kind: Event, crash: Never, carries: Common;
     LostSnapshotName "lost-snapshot-name" "a power loss took the name of the file in which a faulty member received a snapshot"
         = power_loss::lost_snapshot_name, kind: Event, crash: Never, carries: Common;
     LostDatabaseName "lost-database-name" "a power loss took the rename of a faulty member's bbolt file"

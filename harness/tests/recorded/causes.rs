@@ -285,7 +285,18 @@ impl Script {
                 self.cite();
             }
 
-            "changed-accounts" | "applied-account-change" => self.ask(
+            "read-during-permission-change" | "read-after-permission-change" => {
+                let revoke = json!({"op": "auth", "change": "user_revoke_role", "user": "alice", "role": "a"});
+                let read = json!({"op": "range", "key": "a"});
+                if cause == "read-during-permission-change" {
+                    self.invoke_as_user(read);
+                    self.ask(revoke, json!({"op": "auth"}));
+                } else {
+                    self.ask(revoke, json!({"op": "auth"}));
+                    self.invoke_as_user(read);
+                }
+            }
+            "changed-accounts" => self.ask(
                 json!({"op": "auth", "change": "enable"}),
                 json!({"op": "auth"}),
             ),
@@ -468,6 +479,12 @@ impl Script {
         let at = self.tick();
         self.history.push(json!({"type": "invoke", "id": at, "at": at, "client": 1, "member": member, "request": request}));
         at
+    }
+
+    /// Sends a request as alice through m3, which does not respond.
+    fn invoke_as_user(&mut self, request: Value) {
+        self.invoke("m3", request);
+        self.history.last_mut().expect("the request")["user"] = "alice".into();
     }
 
     fn send(&mut self, member: &str, request: Value, outcome: Value) {

@@ -33,7 +33,7 @@ const OVERLAPS: &[(&str, &str)] = &[
 ];
 
 /// The preconditions that any member can meet.
-const OF_ANY_MEMBER: &str = "added-learner applied-account-change changed-release compacted compacted-delete compacted-past compacted-rewrite \
+const OF_ANY_MEMBER: &str = "added-learner changed-release compacted compacted-delete compacted-past compacted-rewrite \
     corrupt-cluster corrupted-value denied-on-stream emptied endless-ttl first-events forced-after-write in-transaction \
     interrupted-compaction lagging-leader large-write last-events leader-changed negative-lease negative-stream once-empty out-of-space \
     promoted-and-removed promoted-in-upgrade rejected-update renewed-at-deadline repeated-read-index requested-progress restored \
@@ -131,6 +131,7 @@ fn a_kill_explains_nothing_if_a_backup_replaced_the_files_that_it_left() {
 #[test]
 fn a_similar_history_does_not_meet_a_precondition() {
     let stall = "deposed-in-stall";
+    let race = "read-during-permission-change";
     for (precondition, meeting, similar) in [
         (stall, "deposed-in-stall", "m3-leads partitioned successor"),
         (stall, "deposed-in-stall", "m3-leads successor"),
@@ -158,6 +159,12 @@ fn a_similar_history_does_not_meet_a_precondition() {
             "unnoticed-replacement",
             "unnoticed-replacement",
             "m1-leads reused-address",
+        ),
+        (race, race, "read-after-permission-change"),
+        (
+            race,
+            race,
+            "read-during-permission-change received-snapshot",
         ),
         ("first-events", "first-events", "late-event"),
         ("many-watches", "many-watches", "many-closed-watches"),
@@ -334,9 +341,7 @@ fn without(recorded: &Recorded, cause: &str) -> Recorded {
         | "killed-compacting-delete" => {
             remove(&mut run, r#""op":"compact""#);
         }
-        "changed-accounts" | "applied-account-change" | "stopped-after-accounts" => {
-            remove(&mut run, r#""op":"auth""#)
-        }
+        "changed-accounts" | "stopped-after-accounts" => remove(&mut run, r#""op":"auth""#),
         "refused-read-in-txn" => remove(&mut run, r#""origin":"server""#),
         "joined" => remove(&mut run, r#""kind":"started""#),
         "endless-ttl" => remove(&mut run, r#""ttl":9223372036"#),

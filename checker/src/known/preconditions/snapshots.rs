@@ -2,8 +2,8 @@
 
 use super::effects::{describe, of_kind};
 use super::membership::{describe_join, joins};
-use super::{Trigger, all_effects, cited, is_concerned, is_faulty, keeps_away, step, steps};
-use crate::history::{EffectKind, Phase, ProcessEvent, ProcessEventKind};
+use super::{Trigger, all_effects, is_concerned, is_faulty, keeps_away, step, steps};
+use crate::history::{EffectKind, ProcessEvent, ProcessEventKind};
 use crate::known::members;
 use crate::run::{Run, released};
 use crate::verdict::Finding;
@@ -140,23 +140,4 @@ pub(super) fn changed_accounts(run: &Run<'_>, finding: &Finding, since: u64) -> 
     let since = since.max(joined.map_or(0, |start| start.at));
     let change = of_kind(run, EffectKind::ChangedAccounts, since).next()?;
     Some(describe(change, "changed users or roles"))
-}
-
-/// Finds the last change of accounts during traffic, if the faulty member's current permissions come from applying it.
-pub(super) fn applied_account_change(
-    run: &Run<'_>,
-    finding: &Finding,
-    since: u64,
-) -> Option<Trigger> {
-    let last_call = cited(run, finding).map(|op| op.call).max();
-    let end = finding.at.or(last_call).unwrap_or(u64::MAX);
-    let since = since.max(run.phase_at(Phase::Traffic).unwrap_or(0));
-    let changes = of_kind(run, EffectKind::ChangedAccounts, since);
-    let change = changes.take_while(|change| change.at <= end).last()?;
-    let starts = run.all_processes().map(|event| (event.at, &event.member));
-    let snapshots = of_kind(run, EffectKind::ReceivedSnapshot, change.at);
-    let has_reloaded = starts
-        .chain(snapshots.map(|effect| (effect.at, &effect.member)))
-        .any(|(at, member)| (change.at..=end).contains(&at) && is_concerned(finding, member));
-    (!has_reloaded).then(|| describe(change, "changed users or roles"))
 }

@@ -36,21 +36,17 @@ pub(crate) fn page(
             scripts(&mut reproduction, finding, sequence, launch);
         }
     }
-    reproduction.extend(command.map(command_section));
+    if let Some(command) = command {
+        reproduction += &command_section("in the directory in which it was started", command);
+    }
     let expected = format!("{} See {GUARANTEES}.", expected(finding, twin));
     render(finding, &reproduction, &expected)
 }
 
-pub(crate) fn command_section(command: &str) -> String {
+/// `place` tells the reader where to run the command.
+pub(crate) fn command_section(place: &str, command: &str) -> String {
     format!(
-        "With gauntlet, in the directory in which it was started:\n\n```sh\n{}\n```\n",
-        printable(command)
-    )
-}
-
-pub(crate) fn attached_command_section(command: &str) -> String {
-    format!(
-        "With gauntlet, beside the run's `report.html`, which has the plan:\n\n```sh\n{}\n```\n",
+        "With gauntlet, {place}:\n\n```sh\n{}\n```\n",
         printable(command)
     )
 }

@@ -84,7 +84,7 @@ fn a_suite_and_the_next_steps_of_its_reproduction() {
     let suite = "gauntlet ci 'my scenario.toml' --store 'new build/etcd' --known 'my bugs.toml' --seed 1 --out 'my runs'";
     assert_eq!(
         with_builds(BUGS).follow(suite, &WRONG_PREVIOUS_VALUE),
-        ["reproduce", "run", "shrink"]
+        ["reproduce", "reproduce report.html", "run", "shrink"]
     );
 }
 

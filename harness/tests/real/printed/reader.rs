@@ -72,6 +72,11 @@ impl Reader {
         let mut kinds = BTreeSet::new();
         while let Some(offer) = pending.pop_front() {
             let context = format!("{} offers\n{}", offer.source.display(), offer.command);
+            if offer.command.starts_with("gauntlet reproduce report.html") {
+                self.reproduce_from_attachment(&offer, failure);
+                kinds.insert("reproduce report.html".to_owned());
+                continue;
+            }
             let words = shlex::split(&offer.command.replace("\\\n", "")).expect(&context);
             assert_eq!(
                 offer.command.matches("--known").count(),
@@ -107,6 +112,27 @@ impl Reader {
             kinds.insert(kind);
         }
         kinds.into_iter().collect()
+    }
+
+    /// Follows an issue page as its reader does, who has a build and the attached report, but none of the reporter's files.
+    fn reproduce_from_attachment(&self, offer: &Offer, failure: &Failure<'_>) {
+        let mut reader = Self::new();
+        reader.write(
+            "report.html",
+            &text(&offer.source.with_file_name("report.html")),
+        );
+        let build = self.path("new build/etcd");
+        let command = offer
+            .command
+            .replace("BINARY", &format!("'{}'", build.display()));
+        // With fewer clients, a plan may fail only in some runs.
+        let printed = reader.paste(&format!("{command} --runs 100"));
+        assert_eq!(
+            (printed.exit, printed.shows(failure)),
+            (0, true),
+            "{command}\n{}",
+            printed.log
+        );
     }
 
     /// Runs a script with this release as `etcd`, and returns what it printed.

@@ -22,7 +22,7 @@ use scenarios::plan::{Plan, StoreKind, StorePin};
 use self::script::{HEAD_STARTS, Script, omissions};
 pub use self::trial::ScriptRuns;
 use crate::find::{HuntFinding, ReproductionRate};
-use crate::page::{GUARANTEES, RUN_WITH_CURL, attached_command_section, render, text_block};
+use crate::page::{GUARANTEES, RUN_WITH_CURL, command_section, render, text_block};
 use crate::sign::Sighting;
 
 /// The names of the page and the script in a run directory.
@@ -192,7 +192,10 @@ impl<'a> Issue<'a> {
             } else {
                 kept_state
             },
-            attached_command_section(command)
+            command_section(
+                "beside the run's `report.html`, which has the plan",
+                command
+            )
         );
         let mut expected = format!("These guarantees hold (see {GUARANTEES}):\n");
         for guarantee in &self.violated {

@@ -24,7 +24,7 @@ use checker::known::{Failure, Target};
 use checker::verdict::{Exit, Guarantee, Judgement, Verdict};
 use failpoints::process::Temporary;
 use hunter::issue::{Issue, PAGE, SCRIPT, ScriptRuns};
-use reports::{focus, reproduce_from, rows};
+use reports::{focus, reproduce_elsewhere, rows};
 use runner::campaign::odds::HitCount;
 use runner::campaign::{Jobs, Outcome, PreparedRun};
 use runner::run::progress::Progress;
@@ -398,7 +398,7 @@ impl Shrinker<'_> {
             dir,
             best.seen,
             &summary,
-            &reproduce_from("report.html", plan),
+            &reproduce_elsewhere("report.html", plan),
         )?;
         let script = match issue.script_runs() {
             Ok(runs) if self.result.script_omits.is_empty() => format!("{SCRIPT} {runs}"),
