@@ -208,6 +208,59 @@ fn nil_reads_as_an_empty_set_and_abbreviated_transactions_parse() {
     assert_eq!(of(&lists("[]")), Verdict::Violated);
 }
 
+/// A write of two keys, 30 timed-out writes of one or both, and then these transactions.
+fn after_timeouts(transactions: &[&str]) -> History {
+    let timed_out: Vec<_> = (100..130)
+        .map(|value| match value % 3 {
+            1 => format!("[[:write :x {value}] [:write :y {value}]]"),
+            2 => format!("[[:write :x {value}]]"),
+            _ => format!("[[:write :y {value}]]"),
+        })
+        .collect();
+    let first = "[[:write :x 1] [:write :y 1]]";
+    let mut events = vec![(0, "invoke", "txn", first), (0, "ok", "txn", first)];
+    for (process, value) in (10..).zip(&timed_out) {
+        events.extend(["invoke", "info"].map(|kind| (process, kind, "txn", value.as_str())));
+    }
+    for value in transactions {
+        events.extend(["invoke", "ok"].map(|kind| (0, kind, "txn", *value)));
+    }
+    read_bytes(edn(&events).as_bytes(), Format::JepsenEdn).expect("a history")
+}
+
+#[test]
+fn a_counterexample_names_the_write_that_would_have_to_take_effect_twice() {
+    let read = "[[:read :x 103] [:read :y 103]]";
+    let overwrite = "[[:write :x 2] [:write :y 2]]";
+    let history = after_timeouts(&[read, overwrite, "[[:read :x 2] [:read :y 2]]", read]);
+    let judged = judge(&history, &Options::default()).expect("a judgement");
+    assert_eq!(judged.verdict(), Verdict::Violated);
+    let text = judged.report.findings[0].explanation.join("\n");
+    let named = "cannot do so again:\n      lines 9 and 10: process 13 asked to write :x = 103";
+    assert!(text.contains(named), "{text}");
+    assert!(!text.contains("any other operation"), "{text}");
+    assert!(!text.contains("After all earlier operations"), "{text}");
+}
+
+#[test]
+fn an_inconclusive_search_names_the_line_at_which_it_was_stuck() {
+    let history = after_timeouts(&[
+        "[[:read :x 103] [:read :y 103]]",
+        "[[:read :x 104] [:read :y 102]]",
+    ]);
+    let options = Options {
+        configurations_max: Some(2),
+        ..Options::default()
+    };
+    let judged = judge(&history, &options).expect("a judgement");
+    assert_eq!(judged.verdict(), Verdict::Inconclusive);
+    let first = &judged.report.findings[0].explanation[0];
+    assert!(
+        first.starts_with("The search was stuck at lines "),
+        "{first}"
+    );
+}
+
 #[test]
 fn unsupported_input_is_rejected_with_a_reason() {
     for (f, value, named) in [

@@ -10,6 +10,9 @@ use crate::import::Objects;
 
 const STATES_MAX: usize = 4;
 
+/// How many of the pending operations that a start state includes are named.
+const APPLIED_MAX: usize = 3;
+
 pub(super) fn describe_stuck<M: Describe>(all: &Objects<M::Op>, operation: usize) -> String {
     let writer = Writer::<M> {
         all,
@@ -31,14 +34,11 @@ pub(super) fn describe_violation<M: Describe>(
         all,
         failed: witness.operation,
     };
-    let indexes = |has_result: bool| -> Vec<usize> {
-        let selected = witness
-            .core
-            .iter()
-            .filter(|core| core.operation.ret.is_some() == has_result);
-        selected.map(|core| core.index).collect()
-    };
-    let mut cited = indexes(true);
+    let with_results = witness
+        .core
+        .iter()
+        .filter(|core| core.operation.ret.is_some());
+    let mut cited: Vec<_> = with_results.map(|core| core.index).collect();
     let is_initial =
         |start: &Start<M::State>| start.state == model.initial() && start.done.is_empty();
     let is_whole = witness.starts.iter().all(is_initial);
@@ -58,14 +58,13 @@ pub(super) fn describe_violation<M: Describe>(
         }
         _ => {
             let starts = if is_whole { &[][..] } else { &witness.starts };
-            lines.extend(writer.results(&cited, starts));
-            let mut others = indexes(false);
-            others.retain(|index| {
-                witness
-                    .starts
-                    .iter()
-                    .all(|start| !start.done.contains(index))
-            });
+            let starts: Vec<_> = starts
+                .iter()
+                .flat_map(|start| writer.start(model, start))
+                .collect();
+            lines.extend(writer.results(&cited, &starts));
+            let optional = witness.optional_operations();
+            let others: Vec<_> = optional.iter().map(|core| core.index).collect();
             lines.extend(writer.others(&others, RESULTS_MAX.saturating_sub(cited.len())));
             if !witness.is_minimal && refutation.is_none() {
                 lines.push(
@@ -86,7 +85,8 @@ pub(super) fn describe_violation<M: Describe>(
             }
             _ => refutation.describe(name_of),
         });
-    } else {
+    } else if is_whole {
+        // Start states already describe what the earlier operations lead to.
         let survivors = witness.survivors.iter().take(STATES_MAX);
         lines.extend(survivors.map(|survivor| writer.survivor(survivor)));
         if witness.survivors.len() > STATES_MAX {
@@ -132,7 +132,7 @@ impl<M: Describe> Writer<'_, M> {
     }
 
     /// Lists the results that are nearest to the anomaly.
-    fn results(&self, cited: &[usize], starts: &[Start<M::State>]) -> Vec<String> {
+    fn results(&self, cited: &[usize], starts: &[String]) -> Vec<String> {
         let mut lines = vec![match cited.len() {
             1 => format!("This result cannot be true of a {}:", M::OBJECT),
             many => format!(
@@ -142,7 +142,7 @@ impl<M: Describe> Writer<'_, M> {
         }];
         if !starts.is_empty() {
             lines.push("  for every order of the earlier operations, after which".into());
-            lines.extend(starts.iter().map(|start| self.start(start)));
+            lines.extend_from_slice(starts);
         }
         let omitted = cited.len().saturating_sub(RESULTS_MAX);
         let is_listed = |position: usize| position >= omitted || cited[position] == self.failed;
@@ -155,22 +155,25 @@ impl<M: Describe> Writer<'_, M> {
         lines
     }
 
-    fn start(&self, start: &Start<M::State>) -> String {
-        let mut line = format!("    {}", M::state(&start.state, &self.all.values));
-        let (known, unknown): (Vec<usize>, Vec<usize>) = start
-            .done
-            .iter()
-            .partition(|index| self.all.operations[**index].ret.is_some());
-        for index in known {
-            line += &format!("; {} took effect", self.line(index).trim_start());
+    /// Describes a start state, with the pending operations that it has used up.
+    fn start(&self, model: &M, start: &Start<M::State>) -> Vec<String> {
+        let operations = &self.all.operations;
+        let would_explain_failure = |index: usize| {
+            let next = model.step(&start.state, &operations[index].op);
+            next.is_some_and(|state| model.accepts(&state, &operations[self.failed].op))
+        };
+        let mut done = start.done.clone();
+        done.sort_by_key(|index| !would_explain_failure(*index));
+        let mut lines = vec![format!("    {}", M::state(&start.state, &self.all.values))];
+        if !done.is_empty() {
+            lines[0] += ", and these have taken effect, so they cannot do so again:";
         }
-        if !unknown.is_empty() {
-            line += &format!(
-                "; {} without a result took effect",
-                count(unknown.len(), "operation")
-            );
+        let named = done.iter().take(APPLIED_MAX);
+        lines.extend(named.map(|index| format!("    {}", self.line(*index))));
+        if done.len() > APPLIED_MAX {
+            lines.push(format!("      and {} more", done.len() - APPLIED_MAX));
         }
-        line
+        lines
     }
 
     /// Mentions the writes whose results do not matter, and lists them if there is room.
@@ -178,7 +181,9 @@ impl<M: Describe> Writer<'_, M> {
         const REMAINS: &str = "The contradiction remains whether or not";
         match others.len() {
             0 => Vec::new(),
-            many if many > room => vec![format!("{REMAINS} any other operation took effect.")],
+            many if many > room => vec![format!(
+                "{REMAINS} the remaining operations ({many}) took effect."
+            )],
             few => {
                 let mut lines = vec![format!(
                     "{REMAINS} these other operations ({few}) took effect:"
