@@ -83,7 +83,7 @@ pub use story::{
     Proof, RaftState, RaftStates, Relevance, Request, Role, Story, Transfer, Trigger, store_of,
 };
 #[doc(hidden)]
-pub use story::{DatabaseEvidence, WrongWrite};
+pub use story::{DatabaseEvidence, WrongWrite, is_divergence};
 pub use terminal::{detailed_text, steps_text, terminal_text, terminal_text_before};
 pub use text::{Text, fit_list, wrap, wrap_words};
 pub use witness::{checks_text, witness_text};

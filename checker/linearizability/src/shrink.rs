@@ -173,7 +173,7 @@ struct Shrinker<'a, M: Model> {
     /// How many search states all remaining attempts may create together. `attempt` is the limit for one attempt.
     left: u64,
     attempt: u64,
-    /// What is left for refuting the attempts that exceed their limit.
+    /// The search states that remain for refuting the attempts that exceed their limit.
     reuse_budget: u64,
     /// The operation that could not take effect.
     failed: usize,

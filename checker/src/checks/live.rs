@@ -234,7 +234,6 @@ fn serves(
     };
     let tried_until = watched_until(run, last.until);
     let gone = gone(run, voter);
-    let lost = is_quorum_gone(run);
     let found = |title: String, explanation| {
         let found = Finding::new(title, explanation).accusing(&[voter]);
         found.observed([last.id]).seen(last.until)
@@ -260,7 +259,15 @@ fn serves(
         findings.inconclusive(found(title, vec![format!("It {asked}")]));
         return None;
     }
-    if gone.is_none() && !lost && tried_until + SLACK_NS < deadline {
+    if gone.is_none() && served.is_none() && is_quorum_gone(run) {
+        // The voters that exited have findings of their own, and this one is not to blame.
+        let title = format!(
+            "whether {voter} serves a {what} could not be judged: most voters had exited unexpectedly"
+        );
+        findings.inconclusive(found(title, vec![format!("It {asked}")]));
+        return None;
+    }
+    if gone.is_none() && tried_until + SLACK_NS < deadline {
         let title = format!(
             "whether {voter} serves a {what} within {limit} s {after} could not be judged: the harness stopped retrying after {}",
             ms(tried_until.saturating_sub(began)),
@@ -274,11 +281,10 @@ fn serves(
             ms(late.until.saturating_sub(began))
         ),
         (None, Some(at)) => format!("its process exited unexpectedly at {}", moment(at)),
-        (None, None) if lost => "most voters had exited unexpectedly".into(),
         (None, None) => format!("the last result was {answer}"),
     };
-    // The harness does not wait until the deadline for a member or a quorum that has exited.
-    let period = if served.is_some() || gone.is_none() && !lost {
+    // The harness does not wait until the deadline for a member that has exited.
+    let period = if served.is_some() || gone.is_none() {
         format!("within {limit} s {after}")
     } else if run.about.undisturbed {
         after.into()
@@ -304,7 +310,7 @@ fn serves(
     };
     let is_alarm = matches!(&last.outcome, Outcome::Error { code, message, .. }
         if is_no_space(*code, message) || is_corrupt(*code, message));
-    if gone.is_some() || lost || is_alarm {
+    if gone.is_some() || is_alarm {
         findings.add_violation(FindingKind::Unserved, unserved);
     } else {
         too_slow(run, FindingKind::Unserved, unserved, findings);

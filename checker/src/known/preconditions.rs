@@ -241,7 +241,7 @@ preconditions! {
         = effects::rejected_update, kind: Confirmation, crash: Never, carries: Common;
     ChangedRelease "changed-release" "a member started with a release that none had run before"
         = membership::changed_release, kind: Event, crash: Never, carries: Common;
-    LeaderChanged "leader-changed" "the leader changed since the previous precondition, or else within ten seconds before the finding"
+    LeaderChanged "leader-changed" "the leader changed or exited since the previous precondition, or else within ten seconds before the finding"
         = responses::leader_changed, kind: Confirmation, crash: Never, carries: Common;
     LaggingLeader "lagging-leader" "the leader may not have applied the finding's first request when it got the last"
         = responses::lagging_leader, kind: Confirmation, crash: Never, carries: Common;

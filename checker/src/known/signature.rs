@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Deserializer};
 
+use super::fingerprints::{fingerprint, fingerprint_of_text, is_fingerprint, mentions};
 use super::preconditions::{self, Precondition, Trigger};
 use super::releases::Scope;
-use super::symptom::innermost_function;
 use crate::history::words::quote;
 use crate::history::{DefectSymptom, EventKind};
 use crate::run::Run;
@@ -348,34 +348,6 @@ impl Signature {
                 .iter()
                 .all(|option| kind.options.contains(option))
     }
-}
-
-/// The FNV-1a hash of the innermost function of a crash site, in hexadecimal.
-pub fn fingerprint(site: &str) -> String {
-    fingerprint_of_text(innermost_function(site))
-}
-
-fn fingerprint_of_text(text: &str) -> String {
-    let hash = text.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-    });
-    format!("{hash:016x}")
-}
-
-/// Whether a text has the form of a fingerprint.
-#[doc(hidden)]
-pub fn is_fingerprint(text: &str) -> bool {
-    text.len() == 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit())
-}
-
-/// Whether a message contains a text, or a few consecutive words of which that is the fingerprint.
-fn mentions(message: &str, text: &str) -> bool {
-    const WORDS_MAX: usize = 6;
-    let words: Vec<_> = message.split([' ', '"', '=']).collect();
-    let mut phrases = (1..=WORDS_MAX).flat_map(|length| words.windows(length));
-    message.contains(text)
-        || is_fingerprint(text)
-            && phrases.any(|phrase| fingerprint_of_text(&phrase.join(" ")) == text)
 }
 
 /// Formats a finding's kind, request type, request options and field for a message, for example

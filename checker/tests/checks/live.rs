@@ -150,7 +150,14 @@ fn unexpected_exit_violates_liveness_without_waiting_for_the_limit() {
     expect(&starved(ended(&["m2"], false)), Live, Violated);
     expect(&ended(&["m2"], true), Live, Inconclusive);
     let most = expect(&ended(&["m2", "m3"], false), Live, Violated);
-    says(&most, &["m1 served no write", "most voters had exited"]);
+    says(&most, &["m2 served no write"]);
+    let blames_survivor = |title: &str| title.starts_with("m1 served no");
+    assert!(
+        !most
+            .findings
+            .iter()
+            .any(|finding| blames_survivor(&finding.title))
+    );
 }
 
 #[test]

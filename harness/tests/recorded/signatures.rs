@@ -160,6 +160,7 @@ fn a_similar_history_does_not_meet_a_precondition() {
             "unnoticed-replacement",
             "m1-leads reused-address",
         ),
+        ("leader-changed", "m3-leads killed", "m1-leads killed"),
         (race, race, "read-after-permission-change"),
         (
             race,

@@ -417,7 +417,7 @@ pub(super) fn fix(report: &Report<'_>) -> (String, Vec<Bug>) {
     (text.join(" "), named.collect())
 }
 
-/// What runs with the same bug have in common: its name if it has one, or else the kind of the headline's violation.
+/// A key that runs with the same bug share: its name if it has one, or else the kind of the headline's violation.
 pub(super) fn identify(report: &Report<'_>, violation: &Violation<'_>) -> String {
     let Violation { check, finding, .. } = violation;
     if let Some(issue) = &finding.issue {

@@ -45,7 +45,7 @@ pub(super) fn of_records(report: &Report<'_>) -> Vec<String> {
     // The request may have succeeded in an earlier segment.
     if run.carryover().is_none() {
         for (kind, _) in run.never_succeeded() {
-            gaps.push(format!("{kind} (never succeeded)"));
+            gaps.push(format!("{kind} (never succeeded for a client)"));
         }
     }
     for why in checker::checks::why_removed_members_are_uncompared(report.judgement) {

@@ -57,6 +57,7 @@ pub(crate) use proof::wrong_response;
 pub use proof::{Proof, Request};
 pub use raft::{RaftState, RaftStates};
 pub(crate) use violation::first_finding;
+pub use violation::is_divergence;
 
 use self::violation::Violation;
 use crate::recorded::Recorded;

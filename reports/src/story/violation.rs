@@ -290,7 +290,7 @@ pub(super) fn first_sign(
 }
 
 /// Whether a member that violates this guarantee has a different state from the others.
-pub(super) fn is_divergence(guarantee: Guarantee) -> bool {
+pub fn is_divergence(guarantee: Guarantee) -> bool {
     use Guarantee as G;
     matches!(
         guarantee,

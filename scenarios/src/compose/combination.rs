@@ -53,6 +53,9 @@ pub struct Workload {
     /// Whether every run has only the watchers of its profile.
     #[serde(default)]
     pub(super) keeps_watchers: bool,
+    /// The rows that the seed does not choose.
+    #[serde(default)]
+    pub(super) avoids: Vec<String>,
     /// The parts of etcd that implement its feature. Some runs delay threads there.
     delayed: Vec<String>,
 }

@@ -121,6 +121,12 @@ impl Choice {
         }
     }
 
+    /// Whether members of etcd 3.4 and 3.5 in one cluster apply the run's requests alike. They differ in some changes of accounts.
+    #[doc(hidden)]
+    pub fn suits_upgrade_from_3_4(&self) -> bool {
+        !matches!(self.effect, Effect::ExtraSteps)
+    }
+
     /// Whether the run's cost stays bounded however long it lasts.
     pub fn suits_long_run(&self) -> bool {
         !matches!(
@@ -195,9 +201,10 @@ impl Combination {
                 }
                 _ => continue,
             };
-            let is_avoided = self
-                .episodes()
-                .all(|episode| episode.avoids.contains(&row.name));
+            let is_avoided = workload.avoids.contains(&row.name)
+                || self
+                    .episodes()
+                    .all(|episode| episode.avoids.contains(&row.name));
             let probability = if is_avoided {
                 0.0
             } else {

@@ -3,7 +3,7 @@
 use super::effects::of_kind;
 use super::{Trigger, cited, is_concerned, may_have_acted};
 use crate::history::words::moment;
-use crate::history::{AuthRequest, EffectKind, Request};
+use crate::history::{AuthRequest, EffectKind, ProcessEventKind, Request};
 use crate::run::{Op, Run};
 use crate::state::accounts::ROOT;
 use crate::verdict::Finding;
@@ -67,7 +67,10 @@ fn changes_permissions(op: &Op<'_>) -> bool {
 
 /// After a restart or a snapshot, a member's permissions no longer come from applying the change.
 fn has_reloaded(run: &Run<'_>, member: &str, from: u64, until: u64) -> bool {
-    let starts = run.all_processes().map(|event| (event.at, &event.member));
+    let starts = run
+        .all_processes()
+        .filter(|event| event.event == ProcessEventKind::Started)
+        .map(|event| (event.at, &event.member));
     let snapshots = of_kind(run, EffectKind::ReceivedSnapshot, from);
     starts
         .chain(snapshots.map(|effect| (effect.at, &effect.member)))

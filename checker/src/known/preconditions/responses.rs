@@ -6,7 +6,9 @@ use std::collections::{BinaryHeap, HashMap, HashSet};
 use super::effects::of_kind;
 use super::{SECOND_NS, Trigger, cited, is_concerned};
 use crate::history::words::{clock_offset, moment};
-use crate::history::{EffectKind, Meanwhile, OperationId, Phase, Request, Response};
+use crate::history::{
+    EffectKind, Meanwhile, OperationId, Phase, ProcessEventKind, Request, Response,
+};
 use crate::known::members;
 use crate::run::{Op, Run, Watch};
 use crate::verdict::Finding;
@@ -62,7 +64,14 @@ pub(super) fn leader_changed(run: &Run<'_>, finding: &Finding, since: u64) -> Op
         .chain(earlier.filter_map(term).max())
         .min();
     let changes = nearby().filter(|op| term(op) > old_term || has_no_leader(op));
-    let at = changes.map(Op::latest).min()?.min(at);
+    // The election of a successor can take longer, and the restarted leader responds meanwhile.
+    let exits = run.all_processes().filter(|event| {
+        event.event != ProcessEventKind::Started
+            && (start..=at).contains(&event.at)
+            && last_leader(run, event.at) == Some(&event.member)
+    });
+    let signs = changes.map(Op::latest).chain(exits.map(|exit| exit.at));
+    let at = signs.min()?.min(at);
     let text = format!("a change of leader at {}", moment(at));
     Some(Trigger { at, text })
 }
@@ -112,6 +121,11 @@ pub(super) fn repeated_read_index(run: &Run<'_>, finding: &Finding, since: u64) 
         moment(retry.at)
     );
     Some(now(since, text))
+}
+
+fn last_leader<'a>(run: &Run<'a>, time: u64) -> Option<&'a str> {
+    let earlier = run.leaders().filter(|status| status.latest() <= time);
+    Some(earlier.max_by_key(|status| status.call)?.member)
 }
 
 fn has_no_leader(op: &Op<'_>) -> bool {

@@ -59,7 +59,9 @@ impl Cell<'_> {
             whole.missing = vec![why];
             return Ok(whole);
         }
-        let swarm = Swarm::new(self.seed, members, self.choices(combination)?);
+        let upgrades_from_3_4 = !options.swaps.is_empty() && store.version.starts_with("3.4.");
+        let choices = self.choices(combination, upgrades_from_3_4)?;
+        let swarm = Swarm::new(self.seed, members, choices);
         let mut ready = self.prepare_with_fitting_choices(combination, &support, swarm)?;
         for stage in combination.stages().filter(|stage| !has_stage(stage)) {
             ready.plan.note_left_out(format!(
@@ -76,7 +78,11 @@ impl Cell<'_> {
         Some(list)
     }
 
-    fn choices(&self, combination: &Combination) -> anyhow::Result<Vec<Choice>> {
+    fn choices(
+        &self,
+        combination: &Combination,
+        upgrades_from_3_4: bool,
+    ) -> anyhow::Result<Vec<Choice>> {
         if let Some(list) = self.given_choices() {
             let parsed = combination.parse_choices(list);
             return parsed.map_err(|why| usage(format!("--set {CHOICES}: {why}")));
@@ -88,6 +94,7 @@ impl Cell<'_> {
                 .operation()
                 .is_none_or(|operation| without.allows(operation))
                 && (choice.suits_long_run() || self.overrides.time_ms.is_none())
+                && (choice.suits_upgrade_from_3_4() || !upgrades_from_3_4)
         });
         Ok(choices)
     }

@@ -62,13 +62,9 @@ impl Nemesis {
 
     /// Sends requests that must be rejected: invalid changes, root-only queries by a user, and forged tokens.
     async fn send_invalid_requests(&self, turn: u32, until: Instant) -> anyhow::Result<()> {
-        let mut changes = Vec::from(users_without_login());
-        changes.extend(invalid_changes());
-        // etcd rejects these only since 3.5.8, when it applies them. Members of an older release would diverge from the others.
-        if !self.changes_release {
-            changes.extend(invalid_ranges());
-        }
-        for (turn, change) in (turn..).zip(changes) {
+        for (turn, change) in
+            (turn..).zip(users_without_login().into_iter().chain(invalid_changes()))
+        {
             self.ask_serving(turn, Request::Auth(change), until).await?;
         }
         let (user, later) = account(0);
@@ -170,6 +166,12 @@ fn invalid_changes() -> Vec<AuthRequest> {
     let (user, _) = account(0);
     let (nobody, root) = (|| "nobody".to_owned(), || "root".to_owned());
     let password = Credentials::of(&user).password_name();
+    let permission = |role: String, key: &str| AuthRequest::RoleGrantPermission {
+        role,
+        access: Access::Read,
+        key: Bytes::from(key),
+        range_end: Bytes::from("a"),
+    };
     let revoke = |role: String| AuthRequest::RoleRevokePermission {
         role,
         key: Bytes::from("never"),
@@ -203,24 +205,13 @@ fn invalid_changes() -> Vec<AuthRequest> {
         AuthRequest::RoleAdd { role: role(0) },
         AuthRequest::RoleDelete { role: nobody() },
         AuthRequest::RoleDelete { role: root() },
-        read_up_to_a(nobody(), "A"),
+        permission(nobody(), "A"),
+        // A range that ends before it starts, and a range with an empty key.
+        permission(role(0), "b"),
+        permission(role(0), ""),
         revoke(nobody()),
         revoke(role(0)),
     ]
-}
-
-/// Grants of a range that ends before it starts, and of a range with an empty key.
-fn invalid_ranges() -> [AuthRequest; 2] {
-    ["b", ""].map(|key| read_up_to_a(role(0), key))
-}
-
-fn read_up_to_a(role: String, key: &str) -> AuthRequest {
-    AuthRequest::RoleGrantPermission {
-        role,
-        access: Access::Read,
-        key: Bytes::from(key),
-        range_end: Bytes::from("a"),
-    }
 }
 
 /// The requests that create and modify the user and role with this `number`. Of every three users, one is kept, one

@@ -121,8 +121,6 @@ pub struct Nemesis {
     one_round: bool,
     /// Whether the steps were composed at random, so that some are expected to have no effect.
     is_composed: bool,
-    /// Whether the plan switches members to another binary.
-    changes_release: bool,
     reads_after_heal: Arc<[checker::history::Request]>,
     /// The members whose NOSPACE alarm a step has raised, and none has cleared.
     alarmed: Arc<Mutex<HashSet<String>>>,
@@ -188,7 +186,6 @@ impl Nemesis {
             store: plan.store.kind,
             one_round: plan.rounds.is_empty(),
             is_composed: plan.is_composed(),
-            changes_release: !plan.swaps.is_empty(),
             reads_after_heal: members::reads_after_heal(plan).into(),
             alarmed: Arc::default(),
             restored_alarms: Arc::default(),

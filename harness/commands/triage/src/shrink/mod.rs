@@ -21,10 +21,10 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use checker::history::words::count;
 use checker::known::{Failure, Target};
-use checker::verdict::{Exit, Guarantee, Judgement, Verdict};
+use checker::verdict::{Exit, Judgement, Verdict};
 use failpoints::process::Temporary;
 use hunter::issue::{Issue, PAGE, SCRIPT, ScriptRuns};
-use reports::{focus, reproduce_elsewhere, rows};
+use reports::{focus, is_divergence, reproduce_elsewhere, rows};
 use runner::campaign::odds::HitCount;
 use runner::campaign::{Jobs, Outcome, PreparedRun};
 use runner::run::progress::Progress;
@@ -479,14 +479,8 @@ fn only_headline(mut judgement: Judgement) -> Judgement {
     };
     let guarantee = check.guarantee;
     let headline = finding.clone();
-    let is_about_data = |guarantee| {
-        matches!(
-            guarantee,
-            Guarantee::Linearizable | Guarantee::Durable | Guarantee::Converges
-        )
-    };
     judgement.checks.retain_mut(|check| {
-        let is_same_damage = is_about_data(guarantee) && is_about_data(check.guarantee);
+        let is_same_damage = is_divergence(guarantee) && is_divergence(check.guarantee);
         check.findings.retain(|finding| {
             finding.issue == headline.issue
                 && (is_same_damage
