@@ -59,6 +59,36 @@ impl Subject for CasRegister {
     }
 }
 
+impl Subject for MultiRegister {
+    const RETURNS: bool = false;
+
+    /// Two accesses, possibly to one key. Values are drawn from enough numbers to be unique in some histories.
+    fn act(state: &Self::State, kind: u8, a: i64, b: i64) -> Vec<Access> {
+        let mut state = state.clone();
+        let written = Some(i64::from(kind / 4) + 3 * b);
+        let access = |(key, is_write)| {
+            if is_write {
+                state.insert(key, written);
+            }
+            let value = state.get(&key).copied().flatten();
+            Access {
+                is_write,
+                key,
+                value,
+            }
+        };
+        [(a % 2, kind & 1 == 1), (b % 2, kind & 2 == 2)]
+            .map(access)
+            .into()
+    }
+
+    fn spoil(op: &Vec<Access>, a: i64) -> Vec<Access> {
+        let mut op = op.clone();
+        op[0].value = if a == 0 { None } else { Some(a) };
+        op
+    }
+}
+
 impl Subject for Queue {
     const RETURNS: bool = true;
 

@@ -230,9 +230,8 @@ fn after_timeouts(transactions: &[&str]) -> History {
 
 #[test]
 fn a_counterexample_names_the_write_that_would_have_to_take_effect_twice() {
-    let read = "[[:read :x 103] [:read :y 103]]";
-    let overwrite = "[[:write :x 2] [:write :y 2]]";
-    let history = after_timeouts(&[read, overwrite, "[[:read :x 2] [:read :y 2]]", read]);
+    // Each key's history is linearizable by itself.
+    let history = after_timeouts(&["[[:read :x 103]]", "[[:write :y 2]]", "[[:read :y 103]]"]);
     let judged = judge(&history, &Options::default()).expect("a judgement");
     assert_eq!(judged.verdict(), Verdict::Violated);
     let text = judged.report.findings[0].explanation.join("\n");
@@ -240,6 +239,32 @@ fn a_counterexample_names_the_write_that_would_have_to_take_effect_twice() {
     assert!(text.contains(named), "{text}");
     assert!(!text.contains("any other operation"), "{text}");
     assert!(!text.contains("After all earlier operations"), "{text}");
+}
+
+#[test]
+fn a_lost_key_among_timeouts_needs_no_search() {
+    let history = after_timeouts(&["[[:read :x 104] [:read :y nil]]"]);
+    let options = Options {
+        configurations_max: Some(2),
+        ..Options::default()
+    };
+    let judged = judge(&history, &options).expect("a judgement");
+    assert_eq!(judged.verdict(), Verdict::Violated);
+    assert_eq!(judged.report.findings[0].operations, [0, 31]);
+}
+
+#[test]
+fn an_explanation_calls_only_a_value_seen_that_a_result_has() {
+    let text = edn(&[
+        (1, "invoke", "cas", "[9 2]"),
+        (1, "info", "cas", "[9 2]"),
+        (2, "invoke", "read", "nil"),
+        (2, "ok", "read", "2"),
+    ]);
+    let history = read_bytes(text.as_bytes(), Format::JepsenEdn).expect("a history");
+    let judged = judge(&history, &Options::default()).expect("a judgement");
+    let text = judged.report.findings[0].explanation.join("\n");
+    assert!(text.contains("The value 2 was seen"), "{text}");
 }
 
 #[test]

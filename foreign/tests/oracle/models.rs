@@ -127,6 +127,11 @@ proptest! {
     }
 
     #[test]
+    fn multi_register_verdicts_match_the_oracles((draws, spoilt) in draws()) {
+        agree::<MultiRegister>(&draws, spoilt)?;
+    }
+
+    #[test]
     fn queue_verdicts_match_the_oracles((draws, spoilt) in draws()) {
         agree::<Queue>(&draws, spoilt)?;
     }

@@ -123,7 +123,7 @@ impl<'a> Chains<'a> {
                 let writer = match writers.get(&value) {
                     Some(Some(writer)) => *writer,
                     Some(None) => return Err(Obstacle::RepeatedValue),
-                    None => return Err(chains.refute(Anomaly::Unwritten, value, &[number])),
+                    None => return Err(chains.refute_unwritten(number)),
                 };
                 if accesses[number].written().is_none() {
                     chains
@@ -156,6 +156,14 @@ impl<'a> Chains<'a> {
             value,
             results.map(|number| number as usize),
         ))
+    }
+
+    /// Refutes an operation that needs a value which cannot have been written. If its own result is unknown, the
+    /// subject is the value in the result that depends on it, since nobody saw the other.
+    fn refute_unwritten(&self, number: usize) -> Obstacle {
+        let known = self.evidence[number].map_or(number, |known| known as usize);
+        let seen = self.accesses[known].required().flatten();
+        self.refute(Anomaly::Unwritten, seen, &[number])
     }
 
     /// Lays out the chain that begins with a write, and checks it against real time. `None` if it is empty.
@@ -211,8 +219,7 @@ impl<'a> Chains<'a> {
         }
         // Compare-and-sets that no chain has reached saw only each other's values.
         if let Some(&number) = self.successor.iter().flatten().next() {
-            let value = accesses[number as usize].required().flatten();
-            return Err(self.refute(Anomaly::Unwritten, value, &[number as usize]));
+            return Err(self.refute_unwritten(number as usize));
         }
         let last_call = |chain: &Chain| accesses[chain.last_called].call;
         let first_return = |chain: &Chain| accesses[chain.first_returned].deadline();
