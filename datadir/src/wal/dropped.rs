@@ -3,6 +3,7 @@
 //! Such a start reuses the indexes after the commit index to remove the other members. etcd only appends to its WAL files,
 //! so they still have the records of the old entries.
 
+use super::gaps::BeforeGaps;
 use super::{EntryRun, Wal};
 use crate::{Entry, Error};
 
@@ -39,6 +40,7 @@ impl Wal {
             runs: self.runs.clone(),
             end_error: None,
             dropped: Vec::new(),
+            before_gaps: BeforeGaps::default(),
             substitutes: entries.map(|entry| (entry.index, entry)).collect(),
             ..*self
         }

@@ -5,6 +5,7 @@
 mod cursor;
 mod dropped;
 mod frames;
+mod gaps;
 #[cfg(test)]
 mod tests;
 mod writer;
@@ -19,6 +20,7 @@ use prost::Message as _;
 pub use self::cursor::{WalCursor, WalRecord};
 use self::dropped::DroppedTail;
 use self::frames::{FrameError, FrameReader};
+use self::gaps::BeforeGaps;
 pub use self::writer::{WAL_FILE_BYTES, WalWriter};
 use crate::{Entry, Error};
 
@@ -136,6 +138,7 @@ pub struct Wal {
     /// Entries before this index were superseded by a snapshot from the leader.
     first_valid: u64,
     dropped: Vec<DroppedTail>,
+    before_gaps: BeforeGaps,
     /// Entries that are read in place of those with their indexes. Only [`Wal::with_entries`] sets any.
     substitutes: BTreeMap<u64, Entry>,
 }
@@ -400,6 +403,9 @@ impl Wal {
             ENTRY => self.add_entry(decode_entry(data)?, file, offset),
             STATE => {
                 let state = storagepb::HardState::decode(data).ok()?;
+                if self.is_after_gap(record) {
+                    self.note_gap(state.commit);
+                }
                 (self.term, self.vote, self.commit) = (state.term, state.vote, state.commit);
                 if state.vote != 0 {
                     self.votes.insert(state.term, state.vote);
@@ -407,6 +413,9 @@ impl Wal {
             }
             SNAPSHOT => {
                 let storagepb::SnapshotMark { index, term } = prost::Message::decode(data).ok()?;
+                if self.is_after_gap(record) {
+                    self.note_gap(index);
+                }
                 self.snapshots.push(SnapshotRecord { index, term });
             }
             _ => return None,

@@ -69,6 +69,28 @@ fn a_snapshot_from_the_leader_supersedes_earlier_entries_once_it_is_committed() 
 }
 
 #[test]
+fn only_committed_entries_are_read_from_before_each_gap() {
+    let (dir, _) = write(|writer| {
+        append(writer, 1, 1..=4, 10);
+        writer.commit(1, 2).unwrap();
+        // This snapshot replaces entry 3, which has another term.
+        writer.snapshot(2, 3).unwrap();
+        writer.commit(2, 3).unwrap();
+        append(writer, 2, 4..=6, 10);
+        writer.commit(2, 5).unwrap();
+        // Old releases save the commit index first.
+        writer.commit(3, 40).unwrap();
+        writer.snapshot(3, 40).unwrap();
+        append(writer, 3, 41..=42, 10);
+        writer.commit(3, 41).unwrap();
+    });
+    let wal = Wal::open(dir.path()).unwrap();
+    let entries = wal.committed_entries().map(Result::unwrap);
+    let found: Vec<_> = entries.map(|entry| (entry.index, entry.term)).collect();
+    assert_eq!(found, [(1, 1), (2, 1), (4, 2), (5, 2), (41, 3)]);
+}
+
+#[test]
 fn each_kind_of_end_is_recognised() {
     let (dir, end) = write(|writer| {
         for index in 1..=10 {

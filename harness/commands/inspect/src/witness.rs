@@ -47,7 +47,7 @@ pub fn witness_entries(
     for member in &members {
         let wal = &member.wal;
         let made = revisions_by_index(&member.data, wal, revisions).unwrap_or_default();
-        for entry in wal.entries(1..=wal.commit).map_while(Result::ok) {
+        for entry in wal.committed_entries().map_while(Result::ok) {
             let Some(mut described) = describe(&entry, &members, &leaders) else {
                 continue;
             };
