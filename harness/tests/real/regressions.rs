@@ -48,7 +48,10 @@ fn write_scenario(gauntlet: &Gauntlet, fields: &str) {
 fn an_auth_store_that_is_never_recovered_fails_the_job() {
     let gauntlet = Gauntlet::new();
     write_build_without(&gauntlet, "auth.(*authStore).Recover");
-    let (code, printed) = job(&gauntlet, &["hold-snapshot-under-auth"]);
+    // The file lacks the seed's choices. Their delays can provoke the known bug, which this build has too.
+    let cell = gauntlet.call(&["list", "--nemesis", "hold-snapshot", "--workload", "auth"]);
+    std::fs::write(gauntlet.out.path().join("mine.toml"), cell.stdout).unwrap();
+    let (code, printed) = job(&gauntlet, &["mine.toml"]);
     // A read of the closed database crashes the member, or blocks it.
     assert!(matches!(code, 1 | 3), "{printed}");
     assert!(!printed.contains("Known bugs"), "{printed}");

@@ -91,8 +91,10 @@ fn a_removal_waits_for_the_polls_of_its_target() {
 #[test]
 #[ignore = "needs etcd 3.5.5 and 3.5.37"]
 fn only_old_releases_accept_a_message_for_the_predecessor() {
-    for (store, code) in [("etcd@3.5.5", 5), ("etcd@3.5.37", 0)] {
-        let output = Gauntlet::new().call(&["run", "replace-member", "--store", store]);
+    // The bug is a race, which the scenario is listed to win only sometimes.
+    for (store, runs, code) in [("etcd@3.5.5", "4", 5), ("etcd@3.5.37", "1", 0)] {
+        let output =
+            Gauntlet::new().call(&["run", "replace-member", "--store", store, "--runs", runs]);
         assert_eq!(output.status.code(), Some(code), "{output:?}");
         let printed = String::from_utf8_lossy(&output.stdout);
         assert_eq!(printed.contains("PR 17078"), code == 5, "{printed}");

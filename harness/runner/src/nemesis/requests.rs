@@ -7,8 +7,8 @@ use api::errors::is_compacted;
 use checker::history::StepOutcome;
 use checker::history::words::count;
 use checker::history::{
-    Access, AuthRequest, Bytes, ErrorOrigin, MaintenanceRequest, Outcome, Purpose, PutRequest,
-    Request, Response, TxnOp, TxnRequest,
+    Access, AuthRequest, Bytes, ErrorOrigin, EventKind, MaintenanceRequest, Outcome, Purpose,
+    PutRequest, Request, Response, TxnOp, TxnRequest,
 };
 use checker::run::{Class, class_of, error_text, is_last_word};
 
@@ -208,8 +208,9 @@ impl Nemesis {
         let Some(&Response::LeaseGrant { id, .. }) = granted.1.response() else {
             return Ok(granted);
         };
+        let key = Bytes::from(format!("{prefix}{}", number % 10));
         let put = Request::Put(PutRequest {
-            key: Bytes::from(format!("{prefix}{}", number % 10)),
+            key: key.clone(),
             value: Bytes::from(format!("l{id:x}")),
             lease: id,
             ..Default::default()
@@ -218,10 +219,15 @@ impl Nemesis {
         let revoked = self
             .send_keeping_request(Request::LeaseRevoke { id }, number, until)
             .await?;
-        Ok(match put.1.response() {
-            Some(_) => revoked,
-            None => put,
-        })
+        if put.1.response().is_none() {
+            return Ok(put);
+        }
+        // A watch that asks only for deletes must stay open until it has this one.
+        if let Some(header) = revoked.1.response().and_then(Response::header) {
+            let writes = self.admin.recent_writes();
+            writes.add_event(header.revision, EventKind::Delete, &key);
+        }
+        Ok(revoked)
     }
 
     pub(super) async fn puts(&self, count: u32, prefix: &str) -> anyhow::Result<String> {

@@ -10,33 +10,35 @@ use checker::model::bounds;
 const EVENTS_MAX: usize = 4_096;
 
 /// The revision, kind and key of events that certainly occurred. Deletes are left out if they were part of a range
-/// delete or a transaction, or were caused by a lease.
+/// delete or a transaction, or were caused by a client's lease.
 #[derive(Debug, Default)]
 pub(crate) struct RecentWrites(Mutex<VecDeque<(i64, EventKind, Bytes)>>);
 
 impl RecentWrites {
-    pub(crate) fn add(&self, request: &Request, response: &Response) {
-        let add = |revision, kind, key: &Bytes| {
-            if let Ok(mut events) = self.0.lock() {
-                if events.len() == EVENTS_MAX {
-                    events.pop_front();
-                }
-                events.push_back((revision, kind, key.clone()));
+    /// Adds an event that no single response shows, such as the delete of a revoked lease's key.
+    pub(crate) fn add_event(&self, revision: i64, kind: EventKind, key: &Bytes) {
+        if let Ok(mut events) = self.0.lock() {
+            if events.len() == EVENTS_MAX {
+                events.pop_front();
             }
-        };
+            events.push_back((revision, kind, key.clone()));
+        }
+    }
+
+    pub(crate) fn add(&self, request: &Request, response: &Response) {
         match (request, response) {
             (Request::Put(put), Response::Put(done)) => {
-                add(done.header.revision, EventKind::Put, &put.key)
+                self.add_event(done.header.revision, EventKind::Put, &put.key)
             }
             (Request::Delete(delete), Response::Delete(done))
                 if done.deleted > 0 && delete.range_end.is_empty() =>
             {
-                add(done.header.revision, EventKind::Delete, &delete.key);
+                self.add_event(done.header.revision, EventKind::Delete, &delete.key);
             }
             (Request::Txn(txn), Response::Txn(done)) => {
                 for op in txn.taken(done) {
                     if let TxnOp::Put(put) = op {
-                        add(done.header.revision, EventKind::Put, &put.key);
+                        self.add_event(done.header.revision, EventKind::Put, &put.key);
                     }
                 }
             }
@@ -90,5 +92,7 @@ mod tests {
         assert_eq!(writes.last_for(&watch, 7..=9), None);
         watch.filter_put = true;
         assert_eq!(writes.last_for(&watch, 1..=9), None);
+        writes.add_event(8, EventKind::Delete, &"a/1".into());
+        assert_eq!(writes.last_for(&watch, 1..=9), Some(8));
     }
 }
