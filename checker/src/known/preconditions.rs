@@ -179,8 +179,6 @@ preconditions! {
         = snapshots::leader_received_snapshot, kind: Event, crash: Never, carries: Common;
     ChangedAccounts "changed-accounts" "users or roles were changed while the faulty member was in the cluster"
         = snapshots::changed_accounts, kind: Event, crash: Never, carries: Common;
-    ReadDuringPermissionChange "read-during-permission-change" "a user's read through a faulty member overlapped a change of permissions, and that member has not since restarted or received a snapshot"
-        = permission_race::read_during_permission_change, kind: Event, crash: Never, carries: Common;
     LostSnapshotName "lost-snapshot-name" "a power loss took the name of the file in which a faulty member received a snapshot"
         = power_loss::lost_snapshot_name, kind: Event, crash: Never, carries: Common;
     LostDatabaseName "lost-database-name" "a power loss took the rename of a faulty member's bbolt file"
@@ -277,6 +275,8 @@ preconditions! {
         = watches::canceled_as_compacted, kind: Event, crash: Never, carries: Common;
     OwnRequests "own-requests" "the run is a hunt, has clients other than gauntlet's traffic, or has a request step"
         = own_requests, kind: Confirmation, crash: Never, carries: Common;
+    ReadDuringPermissionChange "read-during-permission-change" "a user's read through a faulty member overlapped a change of permissions, and that member has not since restarted or received a snapshot"
+        = permission_race::read_during_permission_change, kind: Event, crash: Never, carries: Common;
 }
 
 impl Precondition {
