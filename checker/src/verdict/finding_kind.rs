@@ -256,6 +256,10 @@ finding_kinds! {
     "Liveness" {
         NeverSucceeds "never-succeeds" "a kind of request keeps failing on members that serve writes, and never succeeds";
     }
+    "Crash states" {
+        WrongCommit "wrong-commit" "two commits of a database have the same consistent index and different rows (the field is the bucket)";
+        MissingSync "missing-sync" "a file or its rename was not synced before a later operation relied on it (field `data` or `rename`)";
+    }
 }
 
 impl FindingKind {
