@@ -248,6 +248,7 @@ pub(crate) fn purpose(purpose: Purpose) -> &'static str {
         Purpose::WindDown => "wind-down",
         Purpose::ConvergenceStatus => "final status",
         Purpose::ConvergenceHash => "final hash",
+        Purpose::Comparison => "comparison of members",
         Purpose::List => "list of preloaded keys",
         Purpose::ConvergenceContent => "final content",
     }

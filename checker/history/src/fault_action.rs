@@ -318,6 +318,9 @@ fault_actions! {
     Clock "clock"
         role: Fault("had its clock shifted"), lasts: Until[Clock], target: Any, selects: [Several, Joining],
         process: Unchanged, touches: [Clock], delivery: Procedure, control: Command(Clock), uses: [BeforeStart, Generated];
+    CompareMembers "compare_members"
+        role: Probe, lasts: OwnStep, target: Any, selects: [Several],
+        process: Unchanged, touches: [], delivery: Procedure, control: Started, uses: [];
 }
 
 impl FaultAction {

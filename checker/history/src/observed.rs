@@ -215,6 +215,8 @@ pub enum Purpose {
     Boundary,
     /// One page of a list of the preloaded keys, during traffic.
     List,
+    /// A read of a member's state, to compare it with the others. [`Asked::round`] is the number of the comparison.
+    Comparison,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -262,6 +262,12 @@ impl Findings {
             .map(|violation| (violation.rule, &violation.finding))
     }
 
+    pub(super) fn violations_mut(&mut self) -> impl Iterator<Item = (Rule, &mut Finding)> {
+        self.violations
+            .iter_mut()
+            .map(|violation| (violation.rule, &mut violation.finding))
+    }
+
     pub(super) fn has_violation(&self) -> bool {
         !self.violations.is_empty()
     }

@@ -193,7 +193,7 @@ preconditions! {
         = stops::stopped_after_accounts, kind: Event, crash: Never, carries: Common;
     StoppedAfterDenial "stopped-after-denial" "a faulty member stopped after a request was denied at apply, before it had certainly committed a later write"
         = stops::stopped_after_denial, kind: Event, crash: Never, carries: Common;
-    StoppedAfterAlarmList "stopped-after-alarm-list" "a faulty member stopped after the alarms were listed, before it had certainly committed a later write"
+    StoppedAfterAlarmList "stopped-after-alarm-list" "a faulty member stopped after the alarms or the auth status were read, before it had certainly committed a later write"
         = stops::stopped_after_alarm_list, kind: Event, crash: Never, carries: Common;
     StoppedAfterNoSpace "stopped-after-no-space" "a faulty member stopped after a rejection for lack of space, before it had certainly committed a later write"
         = stops::stopped_after_no_space, kind: Event, crash: Never, carries: Common;

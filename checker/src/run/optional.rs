@@ -64,6 +64,8 @@ optional_rules! {
     FinalRevisions Converges "equal final revisions" [OwnCluster];
     FinalHashes Converges "equal hashes" [HashKv];
     FinalCompactions Converges "equal compact revisions" [HashKv, RecordedCompactions];
+    SameIndex Converges "equal state at the same index during the run"
+        [OwnCluster, Area(A::Status), Area(A::Headers), ConsecutiveRevisions];
     WatchCompactions Watch "cancellations and missing previous values after a compaction" [RecordedCompactions];
     WatchCreation Watch "creation responses" [RecordedWatchProtocol];
     WatchMessages Watch "form of messages, and causes of cancellations" [RecordedWatchProtocol, Area(A::Watches)];

@@ -234,7 +234,11 @@ finding_kinds! {
     }
     "Hunts only" {
         Hangs "hangs" "a request gets no response although the members serve other requests";
-        State "state" "leases, users, roles, alarms or member lists differ between members, or change at a restart";
+    }
+    "Convergence" {
+        State "state" "members differ in their `authRevision`, `alarms` or `leases` (the field says which); in a hunt, also users, roles or member lists differ, or any of these changes at a restart";
+    }
+    "Hunts only" {
         InTxn "in-txn" "a request gets a different response inside a transaction";
         Restarted "restarted" "a request gets a different response if members restart before it";
         WithoutRefused "without-refused" "a request gets a different response if earlier rejected requests are left out";

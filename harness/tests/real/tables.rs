@@ -21,6 +21,7 @@ pub(crate) const TOURS: [(&str, &str); 8] = [
         do = 'sleep', after = '2500 ms'
         do = 'heal_network', when = { needs_snapshot = 'a' }, target = 'a'
         do = 'wait_caught_up', when = { follows = 'a' }, target = 'a'
+        do = 'compare_members'
         do = 'clock', target = 'a', by = '1 day', direction = 'back'
         do = 'move_leader', target = 'a'
         do = 'pause', when = { leads = 'a' }, target = 'follower', as = 'b'

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use checker::history::words::{and, compaction, printable, range};
+use checker::history::words::{and, compaction, count, printable, range};
 use checker::history::{self, Asked, Bytes, Purpose, Response, TxnOp};
 use checker::run::Op;
 use checker::verdict::{Finding, FindingKind, Guarantee, Kind};
@@ -12,7 +12,7 @@ use super::blame::{Blame, response_time};
 use super::divergence::{self, DatabaseEvidence};
 use super::requests::{Focus, SHORT, describe, refusal, sender};
 use super::revocation::Revocation;
-use super::violation::is_different_data;
+use super::violation::{is_different_data, precedes_final_reads};
 use crate::recorded::Recorded;
 
 pub(super) const REQUESTS_MAX: usize = 5;
@@ -132,6 +132,9 @@ pub(super) fn of(
     }
     let odd = &blame.members;
     let proof = match guarantee {
+        Guarantee::Converges if precedes_final_reads(recorded, finding) => {
+            from_comparison(recorded, finding, odd)
+        }
         _ if is_different_data(guarantee, finding) => {
             divergence::prove(recorded, finding, odd, databases)
                 .or_else(|| from_final_status(recorded, finding, odd))
@@ -178,6 +181,45 @@ fn from_final_status(recorded: &Recorded<'_>, finding: &Finding, odd: &[String])
         _ => printable(finding.rule()),
     };
     (requests.len() > 1).then(|| Proof::new(lead, requests))
+}
+
+/// Proves a difference during the run with the responses that show it.
+fn from_comparison(recorded: &Recorded<'_>, finding: &Finding, odd: &[String]) -> Option<Proof> {
+    let kind = finding.finding_kind()?;
+    let describe = |response: &Response| {
+        Some(match (response, kind) {
+            (Response::Status(status), FindingKind::Revision) => format!(
+                "revision {}, applied index {}",
+                status.header.revision, status.raft_applied_index
+            ),
+            (Response::Status(status), _) => {
+                let errors = status.errors.iter();
+                let alarms = errors.filter(|error| error.contains("alarm:")).count();
+                format!("Status lists {}", count(alarms, "alarm"))
+            }
+            (Response::HashKv(hash), FindingKind::Compaction) => compaction(hash.compact_revision),
+            (Response::HashKv(hash), _) => format!("hash {:08x}", hash.hash),
+            (Response::Leases { leases, .. }, _) => {
+                format!("lists {}", count(leases.len(), "lease"))
+            }
+            (
+                Response::Accounts {
+                    listed,
+                    auth_revision,
+                    ..
+                },
+                _,
+            ) => format!("auth {}, revision {}", listed.first()?, (*auth_revision)?),
+            _ => return None,
+        })
+    };
+    let requests: Vec<_> = cited_probes(recorded, finding)
+        .filter_map(|probe| {
+            let text = describe(probe.outcome.response()?)?;
+            Some(asked(probe, text, odd.contains(&probe.member)))
+        })
+        .collect();
+    (requests.len() > 1).then(|| Proof::new(printable(finding.rule()), requests))
 }
 
 /// The user who sent the request, or who logs in with it.

@@ -11,7 +11,7 @@ use super::blame::involved_members;
 use super::guarantees::violations;
 use super::proof::user_of;
 use super::revocation::Revocation;
-use super::violation::{Violation, is_different_data, removed_member};
+use super::violation::{Violation, is_different_data, precedes_final_reads, removed_member};
 use crate::capital;
 use crate::focus;
 use crate::recorded::Recorded;
@@ -110,6 +110,7 @@ fn of_kind(
         )),
         Guarantee::Live => not_recovered(recorded, check),
         Guarantee::AuthConsistent => auth(recorded, finding),
+        Guarantee::Converges if precedes_final_reads(recorded, finding) => None,
         Guarantee::Converges => differ(recorded, violation, kind),
         Guarantee::Durable => lost(violation, kind),
         Guarantee::Linearizable => answers(recorded, violation, kind),

@@ -4,9 +4,7 @@
 //! mixes them contradicts itself. So [`Violation`] selects one finding, and settles its proofs, members and time. The
 //! headline, the sentences below it and the context are all derived from that value.
 
-use std::collections::BTreeMap;
-
-use checker::history::{Asked, CrashWindow, DefectSymptom, Response};
+use checker::history::{CrashWindow, DefectSymptom, Purpose, Response};
 use checker::judge::DefectiveMember;
 use checker::verdict::{CheckReport, Finding, FindingKind, Guarantee, Verdict};
 use scenarios::bugs;
@@ -165,6 +163,20 @@ pub(super) fn is_different_data(guarantee: Guarantee, finding: &Finding) -> bool
         )
 }
 
+/// Whether a finding compares responses from before the final reads. The difference may be gone at the end.
+pub(super) fn precedes_final_reads(recorded: &Recorded<'_>, finding: &Finding) -> bool {
+    use Purpose::{Boundary, ConvergenceContent, ConvergenceHash, ConvergenceStatus};
+    let cited = finding.cited().filter_map(|id| recorded.run.op(id));
+    let purposes: Vec<_> = cited.map(|op| op.purpose).collect();
+    purposes.len() > 1
+        && purposes.iter().all(|purpose| {
+            !matches!(
+                purpose,
+                None | Some(Boundary | ConvergenceContent | ConvergenceHash | ConvergenceStatus)
+            )
+        })
+}
+
 /// The removed member, if a finding about different data compares its database with the final members.
 pub(super) fn removed_member<'f>(recorded: &Recorded<'_>, finding: &'f Finding) -> Option<&'f str> {
     let [member] = finding.members.as_slice() else {
@@ -277,16 +289,8 @@ pub(super) fn first_sign(
             && other.is_harmless() == finding.is_harmless()
             && (odd.is_empty() || involves(other, odd))
     });
-    let diverged_at = match odd {
-        [only] if is_divergence => diverged_at(recorded, only),
-        _ => None,
-    };
     let times = related.flat_map(|other| [other.since, other.at]);
-    times
-        .chain([diverged_at])
-        .filter(|at| *at >= damaged_at)
-        .flatten()
-        .min()
+    times.filter(|at| *at >= damaged_at).flatten().min()
 }
 
 /// Whether a member that violates this guarantee has a different state from the others.
@@ -316,43 +320,4 @@ fn involves(finding: &Finding, members: &[String]) -> bool {
         &finding.odd
     };
     named.iter().any(|member| members.contains(member))
-}
-
-/// Status is not atomic: its revision and its applied index can be up to this many entries apart.
-const SLACK: u64 = 64;
-
-/// The time from which a member's revision permanently differed from the others' at the same applied index. `None` if
-/// there is no Status response from that period, or if the difference was transient.
-fn diverged_at(recorded: &Recorded<'_>, member: &str) -> Option<u64> {
-    let point = |asked: &Asked| match asked.outcome.response()? {
-        Response::Status(status) => Some((status.raft_applied_index, status.header.revision)),
-        _ => None,
-    };
-    let (mut own, mut others) = (Vec::new(), BTreeMap::new());
-    for asked in recorded.run.asked() {
-        match point(asked) {
-            Some((applied, revision)) if asked.member == member => {
-                own.push((asked.until, applied, revision))
-            }
-            Some((applied, revision)) => {
-                others.insert(applied, revision);
-            }
-            None => {}
-        }
-    }
-    let differs = |(_, applied, revision): &&(u64, u64, i64)| {
-        let before = others.range(..applied.saturating_sub(SLACK)).next_back();
-        let after = others
-            .range(applied.saturating_add(SLACK)..)
-            .next()
-            .or(others.range(applied..).next_back());
-        before.is_some_and(|(_, other)| revision < other)
-            || after.is_some_and(|(_, other)| revision > other)
-    };
-    own.sort_unstable();
-    own.iter()
-        .rev()
-        .take_while(differs)
-        .last()
-        .map(|(at, ..)| *at)
 }

@@ -278,6 +278,11 @@ actions! { f;
         target: Target = f.target(),
         by: String = f.next_member()
     }
+    /// Wait until the running members have caught up, and read their whole state, which the checker compares.
+    CompareMembers "compare_members" {
+        target: Target = f.target_or("all"),
+        timeout_ms: u64 = f.millis("timeout", MS..=HOUR, 20 * SECOND)
+    }
 }
 
 /// Looks up an action's metadata by name.

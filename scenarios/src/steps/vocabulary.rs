@@ -41,7 +41,7 @@ pub const GROUPS: [(&str, &str); 11] = [
     ),
     (
         "checks",
-        "request expect survey token_lifetime wait_caught_up heal sleep",
+        "request expect survey token_lifetime wait_caught_up compare_members heal sleep",
     ),
 ];
 

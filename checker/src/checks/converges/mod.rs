@@ -2,7 +2,7 @@
 //!
 //! Evidence: [`Purpose::ConvergenceStatus`] (the last two rounds that queried every member), `ConvergenceHash` and
 //! `ConvergenceContent`. Learners reject HashKV, so their hashes are not compared. [`removed`] members are compared by
-//! their databases.
+//! their databases. [`same_index`] compares members during the run, and the rest of their final state.
 //!
 //! Status does not read the applied index and the revision atomically, so a member counts as settled only if both were
 //! the same in two rounds. Members are compared only at the same applied index or the same revision, since each of
@@ -15,10 +15,12 @@
 mod content;
 mod hash;
 mod removed;
+mod same_index;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use self::removed::why_removed_members_are_uncompared;
+pub(super) use self::same_index::compare_member_lists;
 use super::at_rest::{FinalReads, SettledMember, StatusRounds, UNREAD_AT_BOUNDARY};
 use super::findings::{Findings, Rule};
 use crate::history::words::{and, count, ms, timestamp, verb};
@@ -43,10 +45,12 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
             "convergence was not checked: the run has no final reads of the members' state",
             vec!["The run was cut short, or failed, before its final phase.".to_owned()],
         ));
+        same_index::compare(run, findings);
         return findings.finish(String::new(), &[]);
     }
     if members.len() == 1 {
         removed::compare(run, findings);
+        same_index::compare(run, findings);
         return findings
             .not_run("the final cluster has only one member, so there is nothing to compare");
     }
@@ -83,12 +87,21 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     findings.judged(contents.serializable.len().min(compared.len()), "member");
     content::compare(&quiet, &contents, findings);
     removed::compare(run, findings);
+    same_index::compare(run, findings);
 
-    if findings.has_violation() {
+    // etcd's corruption checks cover only keys.
+    let has_different_keys = findings
+        .violations()
+        .any(|(rule, _)| rule.kind != FindingKind::State);
+    if has_different_keys {
         findings.remark(corruption_alarm_remark(run));
     }
 
-    let mut holds = format!("{} hold the same content", and(&compared));
+    let mut holds = if compared.is_empty() {
+        "members had the same state whenever they were compared".to_owned()
+    } else {
+        format!("{} hold the same content", and(&compared))
+    };
     // Some stores report no applied index.
     if let Some((applied @ 1.., group)) = quiet.groups.last_key_value() {
         let revision = group.first().map_or(0, |settled| settled.revision);
@@ -107,7 +120,7 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     findings.finish(holds, &figures)
 }
 
-/// The members whose final revision or keys differ from those of the largest group of members.
+/// The members whose revision or final keys differ from those of the largest group of members.
 pub(super) fn diverged_members(run: &Run<'_>) -> BTreeSet<String> {
     let mut findings = Findings::default();
     check(run, &(), &mut findings);

@@ -42,6 +42,7 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
         return findings.not_run("no member list was read in this run");
     }
     let compared = agreement::judge(run, findings);
+    super::converges::compare_member_lists(run, findings);
     let leaders = Leaders::of(run);
     let (mut judged, mut is_proxy) = (0, false);
     for epoch in &Epoch::all(run) {

@@ -13,8 +13,8 @@ use super::responses::many_watches_opened;
 use super::{Trigger, is_concerned, is_faulty, may_have_acted};
 use crate::history::words::moment;
 use crate::history::{
-    ClusterRequest, Effect, EffectKind, FaultAction, MaintenanceRequest, ObservationRecord,
-    ProcessEvent, ProcessEventKind, Request,
+    AccountsRequest, ClusterRequest, Effect, EffectKind, FaultAction, MaintenanceRequest,
+    ObservationRecord, ProcessEvent, ProcessEventKind, Request,
 };
 use crate::run::RecordedStep;
 use crate::run::{Class, Op, RECENT, Run, Selection, first_and_last, released};
@@ -131,7 +131,10 @@ fn of_request(op: &Op<'_>, names: &HashMap<u64, &str>) -> Option<Effect> {
         Request::Cluster(Promote { id }) => (*names.get(id)?, EffectKind::Promoted),
         Request::Cluster(Remove { id }) => (*names.get(id)?, EffectKind::Removed),
         Request::Maintenance(Defragment) => (op.member, EffectKind::Defragmented),
-        Request::Maintenance(AlarmList) => (op.member, EffectKind::ListedAlarms),
+        // Both are Raft entries that write nothing.
+        Request::Maintenance(AlarmList) | Request::Accounts(AccountsRequest::Status) => {
+            (op.member, EffectKind::ListedAlarms)
+        }
         Request::Compact { .. } => (op.member, EffectKind::Compacted),
         Request::Auth(_) => (op.member, EffectKind::ChangedAccounts),
         _ if is_large_write(op) => (op.member, EffectKind::LargeWrite),

@@ -44,7 +44,7 @@ macro_rules! stops_after {
 stops_after! {
     stopped_after_accounts: ChangedAccounts "a change of users or roles";
     stopped_after_denial: DeniedWrite "a request was denied";
-    stopped_after_alarm_list: ListedAlarms "the alarms were listed";
+    stopped_after_alarm_list: ListedAlarms "the alarms or the auth status were read";
     stopped_after_no_space: RejectedForSpace "a write was rejected for lack of space";
 }
 

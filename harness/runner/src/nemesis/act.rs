@@ -8,6 +8,7 @@ use scenarios::plan::Action;
 
 use super::Nemesis;
 use super::clients::nothing_to_act_on;
+use crate::workload::comparison;
 
 impl Nemesis {
     /// Performs a step's action, and returns a description for the step's record. Fails if the action had no effect.
@@ -174,6 +175,10 @@ impl Nemesis {
             }
             Action::Survey { state, scope, .. } => {
                 on.each(|member| self.survey(member, state, *scope)).await
+            }
+            Action::CompareMembers { timeout_ms, .. } => {
+                let limit = Duration::from_millis(*timeout_ms);
+                Box::pin(comparison::at_step(&self.admin, targets, limit)).await
             }
             Action::Sleep => Ok(String::new()),
         }

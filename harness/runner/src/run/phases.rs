@@ -13,7 +13,7 @@ use crate::nemesis::{ClientControl, Nemesis, Tally};
 use crate::system::usage::usage;
 use crate::workload::admin::Admin;
 use crate::workload::sampler::Sampler;
-use crate::workload::{setup, wind_down};
+use crate::workload::{comparison, setup, wind_down};
 
 /// A run whose cluster has been set up.
 pub(crate) struct LiveRun<'a> {
@@ -37,7 +37,7 @@ pub(crate) trait Workload {
 
 pub(crate) enum TrafficEnd {
     Complete,
-    /// A crash or a hang has decided the run.
+    /// A crash, a hang or another store at a member's address has decided the run.
     Decided(EarlyEnd),
     /// A sealed segment of a long run has a violation.
     SegmentFailed,
@@ -62,7 +62,13 @@ pub(crate) async fn conduct(
 
     progress.now("traffic");
     wind_down::enter(admin, Phase::Traffic).await?;
-    match Box::pin(workload.run(&live)).await? {
+    // A survey's metrics must not depend on when snapshots arrive.
+    let compares_snapshots = !plan.has_survey() && !admin.cluster().is_shared();
+    let end = tokio::select! {
+        end = Box::pin(workload.run(&live)) => end?,
+        never = Box::pin(comparison::snapshots::watch(admin)), if compares_snapshots => match never {},
+    };
+    match end {
         TrafficEnd::Complete => {
             live.nemesis.end_delays().await?;
             let leases = workload.drain(&live).await?;
@@ -162,6 +168,9 @@ async fn come_to_rest(
             .await?;
         return wind_down::enter(admin, Phase::Stop).await;
     }
+    if admin.left().has_alarms() {
+        Box::pin(comparison::at_end(admin)).await;
+    }
     admin.take_back_alarms().await?;
     admin.take_back_rest().await?;
     progress.now("liveness");
@@ -169,6 +178,7 @@ async fn come_to_rest(
     wind_down::ask_liveness(admin, plan).await?;
     progress.now("reading final state");
     wind_down::enter(admin, Phase::Final).await?;
+    Box::pin(comparison::at_end(admin)).await;
     wind_down::ask_auth(admin, plan).await?;
     wind_down::read_final_state(admin, plan, leases).await?;
     wind_down::enter(admin, Phase::Stop).await

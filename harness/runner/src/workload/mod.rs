@@ -2,6 +2,7 @@
 //! [`wind_down`].
 
 pub mod admin;
+pub(crate) mod comparison;
 pub(crate) mod content;
 pub(crate) mod free_space;
 pub(crate) mod hangs;

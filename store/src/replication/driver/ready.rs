@@ -62,6 +62,8 @@ impl Driver {
                 self.raft.mut_store().set_commit(commit);
                 self.state.unwritten_commit = true;
             }
+            // As in etcd, Status reports an entry as committed before it has any effect.
+            self.publish_status();
             self.send(light.take_messages())?;
             self.queue_for_apply(light.take_committed_entries())?;
             self.note_applied();

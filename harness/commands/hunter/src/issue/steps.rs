@@ -184,7 +184,7 @@ fn command(plan: &Plan, step: &Step, members: &str) -> Option<String> {
             sleep(down_ms)
         ),
         Action::Heal => "heal".into(),
-        Action::WaitCaughtUp { .. } => each("await $m"),
+        Action::WaitCaughtUp { .. } | Action::CompareMembers { .. } => each("await $m"),
         Action::ClientsPause => ": > paused; sleep 0.5".into(),
         Action::ClientsResume => "rm -f paused".into(),
         Action::Defragment { .. } => each(&format!(

@@ -16,6 +16,10 @@ impl Admin {
         self.preloaded.get_or_init(|| preloaded);
     }
 
+    pub(crate) fn has_large_preload(&self) -> bool {
+        self.preloaded.get().is_some()
+    }
+
     /// The large preload. It has no keys if the run has none.
     pub(crate) fn preloaded(&self) -> &Preloaded {
         static NONE: LazyLock<Preloaded> = LazyLock::new(Preloaded::default);

@@ -82,6 +82,10 @@ impl Leftovers {
         self.lock().alarms.insert((member, is_corrupt), true);
     }
 
+    pub(crate) fn has_alarms(&self) -> bool {
+        !self.lock().alarms.is_empty()
+    }
+
     pub(crate) fn note_started(&self, peer_url: &str) {
         self.lock().unstarted_voters.remove(peer_url);
     }

@@ -10,7 +10,7 @@ mod step_requests;
 mod tokens;
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -61,6 +61,8 @@ pub struct Admin {
     left: Leftovers,
     recent_writes: Arc<RecentWrites>,
     last_leader: Arc<AtomicU64>,
+    /// The number of comparisons of members that have begun.
+    comparisons: Arc<AtomicU32>,
     /// The running voters that failed the liveness probes, if any did.
     failed_liveness: Arc<OnceLock<BTreeMap<String, Responsiveness>>>,
     preloaded: Arc<OnceLock<Preloaded>>,
@@ -103,7 +105,7 @@ pub(crate) struct Delivery {
     pub(crate) has_failed_login: bool,
 }
 
-fn ready_read() -> Request {
+pub(crate) fn ready_read() -> Request {
     Request::Range(RangeRequest {
         key: Bytes::from("gauntlet/ready"),
         ..Default::default()
@@ -122,6 +124,7 @@ impl Admin {
             left: Leftovers::default(),
             recent_writes: Arc::default(),
             last_leader: Arc::default(),
+            comparisons: Arc::default(),
             failed_liveness: Arc::default(),
             preloaded: Arc::default(),
             via: None,
@@ -182,6 +185,10 @@ impl Admin {
 
     pub(crate) async fn permissions(&self) -> tokio::sync::MutexGuard<'_, Permissions> {
         self.permissions.lock().await
+    }
+
+    pub(crate) fn next_comparison(&self) -> u32 {
+        self.comparisons.fetch_add(1, Ordering::Relaxed)
     }
 
     pub fn auth_is_on(&self) -> bool {
@@ -712,6 +719,7 @@ impl Admin {
             Outcome::Ok {
                 response: Response::Status(status),
             } => {
+                self.cluster.note_cluster_id(status.header.cluster_id);
                 if status.leader != 0 {
                     self.last_leader.store(status.leader, Ordering::Relaxed);
                 }
