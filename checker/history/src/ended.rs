@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::crash_report::starts_report;
+
 const SIGINT: i32 = 2;
 const SIGKILL: i32 = 9;
 const SIGSEGV: i32 = 11;
@@ -96,18 +98,6 @@ const PROGRAMMING_ERRORS: [&str; 21] = [
 /// The fatal line of etcd's assertions on its data directory.
 const VERIFICATION_FAILED: &str = r#""msg":"Verification failed""#;
 
-/// The line prefixes with which Go's runtime starts a crash report. The embedded store imitates it.
-const PANIC_PREFIXES: [&str; 8] = [
-    "panic:",
-    "fatal error:",
-    "runtime: failed",
-    "SIGABRT",
-    "SIGBUS",
-    "SIGFPE",
-    "SIGILL",
-    "SIGSEGV",
-];
-
 /// Whole fields of the fatal lines with which a sound store may end a shutdown. etcd's `main` can see its listeners fail
 /// before it sees the server stop (server/etcdmain/etcd.go), and older releases of kine report their canceled context.
 const SHUTDOWN_ERRORS: [&str; 3] = [
@@ -132,7 +122,7 @@ pub fn is_fatal_line(line: &str) -> bool {
 
 /// Whether a log line starts the report of a panic or a fatal signal, unlike an error that a program exits with.
 pub fn is_panic_line(line: &str) -> bool {
-    PANIC_PREFIXES.iter().any(|prefix| line.starts_with(prefix))
+    starts_report(line)
         || line.starts_with("thread '") && line.contains("panicked at")
         || line.contains(r#""level":"panic""#)
 }

@@ -29,6 +29,8 @@ pub mod action_traits;
 pub mod archive;
 mod bytes;
 mod clients;
+#[doc(hidden)]
+pub mod crash_report;
 mod crash_states;
 mod damage;
 mod defects;
@@ -137,17 +139,21 @@ pub const SCHEMA_MAJOR: u32 = 1;
 /// * 1.16: the effects `closed_old_database`, `deleted_received_snapshot`, `saved_older_snapshot` and `skips_fsync`,
 ///   `stored_revisions` with `checksums` for every member if one was removed, and `failure`, `changed_release` and a
 ///   crash's `in_power_cycle` in the story's `guarantees`.
+/// * 1.17: comparisons of whole members during a run, and shapes, wrong commits and missing syncs in the record of crash
+///   states. A crash's lines are separated from the log lines that interrupted them. `exhausted` has the `pid` 0 if
+///   another store responded at a member's address.
 ///
 /// `plan.toml` has its own version. It has rounds from 1.5, `under_test` and `limits` from 1.7, `more_rounds` from 1.8,
 /// and crash states from 1.9. From 1.10 it has the event `writes`, `delay_threads`, `restore_options`,
 /// `cluster.member`, a request's `call` and `no_success_ms`, a client's `only`, a watcher's `user` and `stagger_ms`,
 /// and a store's `is_wrapper`. From 1.11, a `call` has its keys and values as text. From 1.12, `drawn` has `composed`.
-/// From 1.13 it has `clock` and `reuse_address`, and from 1.14 `goroutine_budget`.
+/// From 1.13 it has `clock` and `reuse_address`, from 1.14 `goroutine_budget`, and from 1.15 the action
+/// `compare_members`.
 ///
 /// `results.json` has its own version too. It has `scope` and `comparison` from 1.1, `lines` and `related` from 1.2,
 /// `not_checked`, `allowance` and `by_design` from 1.3, and `strict_searches` from 1.4. From 1.5, a comparison has
 /// `runs`, `failures`, `time_uses` and `line_counts`.
-pub const SCHEMA_MINOR: u32 = 16;
+pub const SCHEMA_MINOR: u32 = 17;
 
 pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()

@@ -13,6 +13,7 @@
 
 use super::allowed::{self, SHUTDOWN_NS};
 use super::findings::{Findings, Rule};
+use crate::history::crash_report::{is_log_line, starts_report};
 use crate::history::words::{count, moment};
 use crate::history::{
     Cause, ExitObstacle, FaultRecord, How, LogLine, NoExit, ObservationRecord, Phase, ProcessEvent,
@@ -415,8 +416,17 @@ pub fn starts_stack(line: &str) -> bool {
 #[doc(hidden)]
 pub fn site<'a>(lines: impl Iterator<Item = &'a str>) -> String {
     let mut frames = Vec::new();
+    let mut in_report = false;
     let mut in_stack = false;
     for line in lines {
+        in_report |= starts_report(line);
+        // Other goroutines go on logging while the runtime prints its report.
+        if in_report && is_log_line(line) {
+            if in_stack {
+                break;
+            }
+            continue;
+        }
         let fields = serde_json::from_str::<serde_json::Value>(line).unwrap_or_default();
         if let Some(stack) = fields["stacktrace"].as_str() {
             frames.extend(stack.lines().map(str::to_owned));

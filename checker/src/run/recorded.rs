@@ -69,6 +69,7 @@ impl Recorded {
                 super::released::upgrade_causes(event);
             }
         }
+        super::released::untangle_crashes(&mut recorded.observations.list);
         recorded.add_implied_requests();
         recorded.expand_after(None);
         Ok(recorded)

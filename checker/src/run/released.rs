@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::mem::discriminant;
 
 use super::Run;
+use crate::history::crash_report::{starts_interrupted_report, untangle};
 use crate::history::{
     Cause, CrashStates, Effect, EffectKind, ExpectationOutcome, FaultAction, FaultPhase,
     FaultRecord, FileChange, FileEvent, How, ObservationRecord, ProcessEvent, Uncompared,
@@ -210,6 +211,41 @@ pub(crate) fn upgrade_causes(event: &mut ProcessEvent) {
             (How::Damaged, Some(FaultAction::MemberRemove)) => How::StartedAfterRemoval,
             (how, _) => how,
         };
+    }
+}
+
+/// Separates crash reports from the log lines that interrupted them, which were recorded together before format 1.17.
+pub(super) fn untangle_crashes(observations: &mut [ObservationRecord]) {
+    let untangle_in_place =
+        |lines: &mut Vec<String>| *lines = untangle(std::mem::take(lines)).collect();
+    // A fatal line was recorded without its continuation, but its process's exit has both.
+    let mut whole_lines = BTreeMap::new();
+    for record in observations.iter_mut() {
+        match record {
+            ObservationRecord::Process(event) => {
+                for (index, line) in event.last_lines.iter().enumerate() {
+                    if starts_interrupted_report(line)
+                        && let Some(whole) = untangle(event.last_lines[index..].to_vec()).next()
+                    {
+                        whole_lines.insert((event.member.clone(), line.clone()), whole);
+                    }
+                }
+                untangle_in_place(&mut event.last_lines);
+            }
+            ObservationRecord::CrashStates(states) => {
+                for window in &mut states.windows {
+                    untangle_in_place(&mut window.problem.lines);
+                }
+            }
+            _ => {}
+        }
+    }
+    for record in observations {
+        if let ObservationRecord::FatalLog(fatal) = record
+            && let Some(whole) = whole_lines.get(&(fatal.member.clone(), fatal.line.clone()))
+        {
+            fatal.line.clone_from(whole);
+        }
     }
 }
 

@@ -6,6 +6,7 @@ mod auth_consistent;
 mod boundaries;
 mod consequences;
 mod converges;
+mod crash_reports;
 mod damaged;
 mod defects;
 mod divergence;

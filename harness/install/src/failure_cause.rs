@@ -1,5 +1,6 @@
 //! Finds the lines of a process's output that say why it failed.
 
+use checker::history::crash_report::untangle;
 use checker::history::is_panic_line;
 use checker::history::words::printable;
 use serde_json::Value;
@@ -68,9 +69,10 @@ impl UsageText {
 pub fn failure_cause(lines: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<String> {
     let mut usage = UsageText::default();
     let (mut first_plain, mut last_error, mut last) = (None, None, None);
-    let mut lines = lines.into_iter().enumerate();
+    let lines = lines.into_iter().map(|line| line.as_ref().to_owned());
+    let mut lines = untangle(lines).enumerate();
     while let Some((number, line)) = lines.next() {
-        let line = line.as_ref();
+        let line = line.as_str();
         if usage.contains(line) || line.trim().is_empty() {
             continue;
         }

@@ -6,6 +6,7 @@ use std::io::{BufRead as _, BufReader, Read as _, Seek as _};
 use std::path::Path;
 
 use checker::checks::starts_stack;
+use checker::history::crash_report::{starts_interrupted_report, starts_report, untangle};
 use checker::history::{DefectSymptom, Effect, EffectKind, LogLine, is_panic_line};
 use install::failure_cause::{UsageText, failure_cause};
 
@@ -98,72 +99,95 @@ pub(super) fn fatal_lines(
     effects: &mut Vec<Effect>,
 ) -> std::io::Result<(Vec<LogLine>, u64)> {
     let mut found: Vec<LogLine> = Vec::new();
-    let mut segments = segments.iter().peekable();
-    let Some(mut segment) = segments.next() else {
+    let Some(first) = segments.first() else {
         return Ok((found, 0));
     };
-    let (mut segment_start, mut untimed) = (0, 0);
-    let (mut before, mut zone) = (segment.started, None);
-    // When the process last loaded its state into memory; `None` once a defect of that state is recorded.
-    let mut loaded_at = Some(segment.started);
     let mut clock = log_time::MemberClock::with_offset(clock_offset_ms);
-    let mut log = open_log(path, segment.from)?;
+    let mut log = open_log(path, first.from)?;
     let (mut at, length) = (log.stream_position()?, log.metadata()?.len());
-    for line in BufReader::new(log.take(length.saturating_sub(at))).split(b'\n') {
-        let line = line?;
-        let is_unterminated = at + line.len() as u64 == length;
-        if is_unterminated && is_growing {
-            break;
-        }
-        while let Some(next) = segments.next_if(|next| next.from <= at) {
-            segment = next;
-            (segment_start, untimed) = (found.len(), found.len());
-            (before, zone) = (segment.started, None);
-            loaded_at = Some(segment.started);
-        }
-        at += line.len() as u64 + u64::from(!is_unterminated);
-        let line = String::from_utf8_lossy(&line[..line.len().min(LINE_BYTES_MAX)]).into_owned();
-        let then = log_time::of(&line).map(|stamp| {
-            let stamp = clock.correct(&line, stamp);
-            let start = started_unix_ns + segment.started;
-            let zone = if stamp.local {
-                *zone.get_or_insert_with(|| zone_of(stamp.unix_ns, start))
-            } else {
-                0
-            };
-            let then = stamp
-                .unix_ns
-                .saturating_add_signed(-zone)
-                .saturating_sub(started_unix_ns);
-            then.clamp(segment.started, segment.ended.max(segment.started))
+    let mut output = BufReader::new(log.take(length.saturating_sub(at))).split(b'\n');
+    for (index, segment) in segments.iter().enumerate() {
+        let next_from = segments.get(index + 1).map(|next| next.from);
+        let mut error = None;
+        let lines = std::iter::from_fn(|| {
+            if next_from.is_some_and(|from| from <= at) {
+                return None;
+            }
+            let bytes = output.next()?.map_err(|cause| error = Some(cause)).ok()?;
+            let is_unterminated = at + bytes.len() as u64 == length;
+            let line = to_text(&bytes);
+            // The rest of such a line is read with it, once the process has exited.
+            let may_be_incomplete =
+                is_unterminated || next_from.is_none() && starts_interrupted_report(&line);
+            if is_growing && may_be_incomplete {
+                return None;
+            }
+            at += bytes.len() as u64 + u64::from(!is_unterminated);
+            Some(line)
         });
-        if let Some(then) = then {
-            let later = found[untimed..].iter_mut();
-            later
-                .filter(|fatal| fatal.since.is_some())
-                .for_each(|fatal| fatal.at = then);
-            (before, untimed) = (then, found.len());
-        }
-        if let Some(kind) = effect_in(&line) {
-            let since = match kind {
-                EffectKind::Defect { .. } => loaded_at.take(),
-                EffectKind::ReceivedSnapshot => Some(*loaded_at.insert(before)),
-                _ => Some(before),
-            };
-            effects.extend(since.map(|since| Effect::new(since, member, kind)));
-        }
-        if is_fatal(&line) && found.len() < ALL_FATAL_LINES_MAX.min(segment_start + FATAL_LINES_MAX)
-        {
-            found.push(LogLine {
-                at: then.unwrap_or(segment.ended),
-                since: then.is_none().then_some(before),
-                pid: Some(segment.pid),
-                member: member.to_owned(),
-                line,
+        let segment_start = found.len();
+        let mut untimed = found.len();
+        let mut before = segment.started;
+        let mut zone = None;
+        // When the process last loaded its state into memory; `None` once a defect of that state is recorded.
+        let mut loaded_at = Some(segment.started);
+        for line in untangle(lines) {
+            let then = log_time::of(&line).map(|stamp| {
+                let stamp = clock.correct(&line, stamp);
+                let start = started_unix_ns + segment.started;
+                let zone = if stamp.local {
+                    *zone.get_or_insert_with(|| zone_of(stamp.unix_ns, start))
+                } else {
+                    0
+                };
+                let then = stamp
+                    .unix_ns
+                    .saturating_add_signed(-zone)
+                    .saturating_sub(started_unix_ns);
+                then.clamp(segment.started, segment.ended.max(segment.started))
             });
+            if let Some(then) = then {
+                let later = found[untimed..].iter_mut();
+                later
+                    .filter(|fatal| fatal.since.is_some())
+                    .for_each(|fatal| fatal.at = then);
+                (before, untimed) = (then, found.len());
+            }
+            if let Some(kind) = effect_in(&line) {
+                let since = match kind {
+                    EffectKind::Defect { .. } => loaded_at.take(),
+                    EffectKind::ReceivedSnapshot => Some(*loaded_at.insert(before)),
+                    _ => Some(before),
+                };
+                effects.extend(since.map(|since| Effect::new(since, member, kind)));
+            }
+            if is_fatal(&line)
+                && found.len() < ALL_FATAL_LINES_MAX.min(segment_start + FATAL_LINES_MAX)
+            {
+                found.push(LogLine {
+                    at: then.unwrap_or(segment.ended),
+                    since: then.is_none().then_some(before),
+                    pid: Some(segment.pid),
+                    member: member.to_owned(),
+                    line,
+                });
+            }
+        }
+        if let Some(error) = error {
+            return Err(error);
         }
     }
     Ok((found, at))
+}
+
+fn to_text(line: &[u8]) -> String {
+    String::from_utf8_lossy(&line[..line.len().min(LINE_BYTES_MAX)]).into_owned()
+}
+
+/// The lines of a log, up to the first read error.
+fn read_lines(log: File) -> impl Iterator<Item = String> {
+    let lines = BufReader::new(log).split(b'\n').map_while(Result::ok);
+    lines.map(|line| to_text(&line))
 }
 
 /// etcd's log messages, and the effects that they report.
@@ -229,20 +253,23 @@ pub(super) fn final_lines(path: &Path, from: u64, max: usize) -> Vec<String> {
         let log = open_log(path, from)?;
         let (mut fatal, mut last) = (Vec::new(), VecDeque::new());
         let mut in_fatal_block = false;
+        let mut in_report = false;
         let mut usage = UsageText::default();
-        for line in BufReader::new(log).split(b'\n') {
-            let line = line?;
-            let line = String::from_utf8_lossy(&line[..line.len().min(LINE_BYTES_MAX)]);
-            let is_last = is_panic_line(&line) || is_fatal(&line) && !line.starts_with(RACE);
+        for line in untangle(read_lines(log)) {
+            // Another goroutine's fatal line does not replace the runtime's report.
+            let is_last = starts_report(&line)
+                || !in_report
+                    && (is_panic_line(&line) || is_fatal(&line) && !line.starts_with(RACE));
+            in_report |= starts_report(&line);
             if is_last && !in_fatal_block {
                 fatal.clear();
             }
             in_fatal_block = is_last;
             if (is_last || !fatal.is_empty()) && fatal.len() < max.max(STACK_LINES_MAX) {
-                fatal.push(line.clone().into_owned());
+                fatal.push(line.clone());
             }
             if !usage.contains(&line) {
-                last.push_back(line.into_owned());
+                last.push_back(line);
             }
             if last.len() > max {
                 last.pop_front();
@@ -266,14 +293,8 @@ pub(super) fn final_lines(path: &Path, from: u64, max: usize) -> Vec<String> {
 
 /// The lines that say why a process exited. Its log starts at `from`.
 pub(super) fn exit_cause(path: &Path, from: u64) -> Vec<String> {
-    let read = || -> std::io::Result<Vec<String>> {
-        let log = open_log(path, from)?;
-        let lines = BufReader::new(log).split(b'\n').map_while(Result::ok);
-        Ok(failure_cause(lines.map(|line| {
-            String::from_utf8_lossy(&line[..line.len().min(LINE_BYTES_MAX)]).into_owned()
-        })))
-    };
-    read().unwrap_or_default()
+    let cause = open_log(path, from).map(|log| failure_cause(read_lines(log)));
+    cause.unwrap_or_default()
 }
 
 /// Returns the error message if the process whose log starts at `from` exited because of one of `flags`. etcd prints
@@ -464,6 +485,46 @@ mod tests {
                 (2, None, 13)
             ]
         );
+    }
+
+    #[test]
+    fn every_reader_of_a_log_sees_an_interrupted_panic_whole() {
+        let log = tempfile::NamedTempFile::new().unwrap();
+        let other = r#"{"level":"fatal","msg":"listener failed"}"#;
+        let start = format!("fine\npanic: {other}\n");
+        let segments = [LogSegment {
+            from: 0,
+            pid: 1,
+            started: 0,
+            ended: 1,
+        }];
+        let search = |is_growing| {
+            let (found, end) = fatal_lines(
+                log.path(),
+                "m1",
+                0,
+                &segments,
+                (is_growing, 0),
+                &mut Vec::new(),
+            )
+            .unwrap();
+            (
+                found
+                    .into_iter()
+                    .map(|fatal| fatal.line)
+                    .collect::<Vec<_>>(),
+                end,
+            )
+        };
+        std::fs::write(&log, &start).unwrap();
+        assert_eq!(search(true), (Vec::new(), 5));
+
+        let rest = format!("no luck\n\ngoroutine 1{other}\n [running]:\nmain.f()\n");
+        std::fs::write(&log, start + &rest).unwrap();
+        assert_eq!(search(false).0, ["panic: no luck", other, other]);
+        assert_eq!(exit_cause(log.path(), 0), ["panic: no luck"]);
+        let expected = ["panic: no luck", "", "goroutine 1 [running]:", "main.f()"];
+        assert_eq!(final_lines(log.path(), 0, 1)[..4], expected);
     }
 
     #[test]

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use checker::history::LogLine;
+use checker::history::crash_report::untangle;
 use checker::run::Run;
 use reports::{LogEntry, LogLevel};
 
@@ -66,7 +67,7 @@ impl<'a> LogReader<'a> {
         mut emit: impl FnMut(LogEntry),
     ) {
         let mut previous: Option<LogEntry> = None;
-        for line in lines {
+        for line in untangle(lines) {
             let entry = match (self.parse(&line), &mut previous) {
                 (Some((stamp, entry)), _) => LogEntry {
                     at: self.advance(stamp),
