@@ -11,6 +11,7 @@ mod release_2f83fce8;
 mod release_4404ce5e;
 mod release_4d3046af;
 mod release_6a309f8;
+mod release_d19831fd;
 mod release_d3cf7a03;
 mod release_e5edfa34;
 use crate::server;
@@ -25,9 +26,9 @@ use flate2::read::GzDecoder;
 use serde_json::Value;
 use server::Server;
 
-const MAINS: [&str; 11] = [
+const MAINS: [&str; 12] = [
     "3e0c0f3", "d33d18f", "6a309f8", "214c2cc5", "0cc2ca4a", "e5edfa34", "d3cf7a03", "4404ce5e",
-    "2000c472", "2f83fce8", "4d3046af",
+    "2000c472", "2f83fce8", "4d3046af", "d19831fd",
 ];
 
 fn released(path: &str) -> std::path::PathBuf {
@@ -163,6 +164,7 @@ fn runs_of_earlier_releases_are_served_from_any_subdirectory() {
         "short/20270102T044800.000Z-6-1",
         "short/20270102T233000.000Z-6-1",
         "short/20270104T033000.000Z-6-1",
+        "short/20270104T224400.000Z-6-1",
     ];
     for (main, place) in MAINS.iter().zip(places) {
         unpack(main, &runs.path().join(place));
@@ -187,7 +189,7 @@ fn runs_of_earlier_releases_are_served_from_any_subdirectory() {
     };
     let list = get("/");
     assert!(
-        list.contains("13 runs") && !list.contains("was interrupted"),
+        list.contains("14 runs") && !list.contains("was interrupted"),
         "{list}"
     );
     assert!(list.contains("The embedded store passed tiny."), "{list}");
