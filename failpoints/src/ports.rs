@@ -2,26 +2,28 @@
 //!
 //! A member's port must stay free while the member is down. If it were in the kernel's ephemeral range, an outgoing
 //! connection could take it before the restart, or a proxy could connect to itself. So ports are chosen outside
-//! `ip_local_port_range`, and each is reserved by a file lock for the life of its [`PortLease`], which keeps
-//! concurrent harnesses from colliding.
+//! `ip_local_port_range`, and each is reserved for the life of its [`PortLease`], which keeps concurrent harnesses from
+//! colliding.
 //!
-//! The lock files are in `gauntlet-ports` under `$XDG_RUNTIME_DIR`, or under the temporary directory if that is not
-//! writable. They are never deleted, because deleting one would let two harnesses lock different files with the same name.
-//! A harness that uses another lock directory is detected only while its port is bound.
+//! The reservation is an abstract Unix socket, `@gauntlet-port-PORT`. Like the port, its name belongs to the network
+//! namespace, whatever the user, the environment and the mounts. The kernel releases it when the process exits.
 //!
-//! Sources: ip(7) `ip_local_port_range`, flock(2).
+//! Sources: ip(7) `ip_local_port_range`, unix(7).
 
-use std::fs::{self, File, Permissions};
-use std::io::{self, Read, Write};
+use std::fs;
+use std::io;
 use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
-use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::os::fd::{AsRawFd as _, OwnedFd};
+use std::path::PathBuf;
 use std::sync::OnceLock;
+use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
-use nix::fcntl::{Flock, FlockArg};
-use nix::unistd::{AccessFlags, access};
+use nix::sys::socket::{
+    AddressFamily, Backlog, Shutdown, SockFlag, SockType, UnixAddr, bind, connect, getsockopt,
+    listen, shutdown, socket, sockopt::PeerCredentials,
+};
 use tokio::net::TcpSocket;
 
 use crate::sockets;
@@ -36,6 +38,9 @@ const UNPRIVILEGED: u16 = 1024;
 
 /// Enough ports for a few parallel runs.
 const CANDIDATES_MIN: usize = 256;
+
+/// How long [`claim`] waits for a forked child to close the socket of a lease that was dropped.
+const RELEASE_LIMIT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, thiserror::Error)]
 pub enum PortError {
@@ -65,7 +70,15 @@ pub enum PortError {
 #[must_use = "dropping the lease releases the port"]
 pub struct PortLease {
     port: u16,
-    _lock: Flock<File>,
+    /// Listens, so that others can ask the kernel for its owner. Nothing accepts their connections.
+    socket: OwnedFd,
+}
+
+impl Drop for PortLease {
+    /// A forked child keeps the socket's name until its exec. Refusing connections shows that the lease is over.
+    fn drop(&mut self) {
+        let _ = shutdown(self.socket.as_raw_fd(), Shutdown::Both);
+    }
 }
 
 impl PortLease {
@@ -85,13 +98,13 @@ pub fn lease() -> Result<PortLease, PortError> {
     // Cached, because a hunt leases dozens of ports per second.
     static CANDIDATES: OnceLock<Vec<u16>> = OnceLock::new();
     let candidates = CANDIDATES.get_or_init(|| candidates(&range));
-    let directory = lock_directory()?;
     let start = spread(std::process::id(), candidates.len());
     let (head, tail) = candidates.split_at(start);
     for &port in tail.iter().chain(head) {
-        match take(&directory, port) {
-            Err(PortError::InUse { .. }) => {}
-            taken => return taken,
+        if let Some(lease) = reserve(port)?
+            && probe(port).is_ok()
+        {
+            return Ok(lease);
         }
     }
     Err(PortError::Exhausted {
@@ -110,7 +123,30 @@ pub fn claim(port: u16) -> Result<PortLease, PortError> {
             end: *range.end(),
         });
     }
-    take(&lock_directory()?, port)
+    let start = Instant::now();
+    let lease = loop {
+        if let Some(lease) = reserve(port)? {
+            break lease;
+        }
+        let by = match find_owner(port) {
+            Err(Errno::ECONNREFUSED) if start.elapsed() < RELEASE_LIMIT => {
+                std::thread::sleep(Duration::from_millis(1));
+                continue;
+            }
+            // The pid is 0 if the owner is in another pid namespace.
+            Ok(pid @ 1..) => format!("a harness, {}", sockets::describe(pid)),
+            _ => "another harness".into(),
+        };
+        return Err(PortError::InUse { port, by });
+    };
+    if let Err(error) = probe(port) {
+        let by = match sockets::listening_inode(port).and_then(sockets::holder) {
+            Some(pid) => sockets::describe(pid),
+            None => error.to_string(),
+        };
+        return Err(PortError::InUse { port, by });
+    }
+    Ok(lease)
 }
 
 /// Hashes a pid to the index at which the search for a free port starts, so that harnesses with adjacent pids rarely
@@ -151,63 +187,42 @@ fn ephemeral() -> Result<RangeInclusive<u16>, PortError> {
     }
 }
 
-fn lock_directory() -> Result<PathBuf, PortError> {
-    let base = std::env::var_os("XDG_RUNTIME_DIR")
-        .map(PathBuf::from)
-        .filter(|base| base.is_dir() && access(base, AccessFlags::W_OK | AccessFlags::X_OK).is_ok())
-        .unwrap_or_else(std::env::temp_dir);
-    let path = base.join("gauntlet-ports");
-    match fs::create_dir(&path) {
-        // World-writable and sticky like /tmp, because other users lease ports too.
-        Ok(()) => fs::set_permissions(&path, Permissions::from_mode(0o1777)),
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-        Err(error) => Err(error),
-    }
-    .map_err(|source| PortError::File {
-        path: path.clone(),
-        source,
-    })?;
-    Ok(path)
+fn socket_name(port: u16) -> String {
+    format!("gauntlet-port-{port}")
 }
 
-fn take(directory: &Path, port: u16) -> Result<PortLease, PortError> {
-    let path = directory.join(port.to_string());
-    let failed = |source| PortError::File {
-        path: path.clone(),
-        source,
-    };
-    let file = match open(&path) {
-        // Its creator denied others access.
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-            let by = format!("another user: {} cannot be read", path.display());
-            return Err(PortError::InUse { port, by });
-        }
-        file => file.map_err(failed)?,
-    };
-    let mut lock = match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
-        Ok(lock) => lock,
-        Err((mut file, Errno::EWOULDBLOCK)) => {
-            let mut owner = String::new();
-            let _ = file.read_to_string(&mut owner);
-            let by = match owner.trim().parse() {
-                Ok(pid) => format!("a harness, {}", sockets::describe(pid)),
-                Err(_) => "another harness".into(),
-            };
-            return Err(PortError::InUse { port, by });
-        }
-        Err((_, errno)) => return Err(failed(errno.into())),
-    };
-    if let Err(error) = probe(port) {
-        let by = match sockets::listening_inode(port).and_then(sockets::holder) {
-            Some(pid) => sockets::describe(pid),
-            None => error.to_string(),
-        };
-        return Err(PortError::InUse { port, by });
+/// An unbound socket, and the address that reserves `port`.
+fn open_socket(port: u16) -> nix::Result<(OwnedFd, UnixAddr)> {
+    let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
+    let socket = socket(AddressFamily::Unix, SockType::Stream, flags, None)?;
+    Ok((
+        socket,
+        UnixAddr::new_abstract(socket_name(port).as_bytes())?,
+    ))
+}
+
+/// Returns `None` if the port is already reserved.
+fn reserve(port: u16) -> Result<Option<PortLease>, PortError> {
+    let reserved = open_socket(port).and_then(|(socket, address)| {
+        bind(socket.as_raw_fd(), &address)?;
+        listen(&socket, Backlog::MAXCONN)?;
+        Ok(socket)
+    });
+    match reserved {
+        Ok(socket) => Ok(Some(PortLease { port, socket })),
+        Err(Errno::EADDRINUSE) => Ok(None),
+        Err(errno) => Err(PortError::File {
+            path: format!("@{}", socket_name(port)).into(),
+            source: errno.into(),
+        }),
     }
-    // The pid is used only in the message above. Errors are ignored: another user's file may not be writable.
-    let _ = lock.set_len(0);
-    let _ = lock.write_all(std::process::id().to_string().as_bytes());
-    Ok(PortLease { port, _lock: lock })
+}
+
+/// The pid of the process that has reserved a port.
+fn find_owner(port: u16) -> nix::Result<i32> {
+    let (socket, address) = open_socket(port)?;
+    connect(socket.as_raw_fd(), &address)?;
+    Ok(getsockopt(&socket, PeerCredentials)?.pid())
 }
 
 /// Checks that a port is free. Binds without listening: a process forked at this moment keeps the socket until its
@@ -216,27 +231,6 @@ fn probe(port: u16) -> io::Result<()> {
     let socket = TcpSocket::new_v4()?;
     socket.set_reuseaddr(true)?;
     socket.bind((Ipv4Addr::LOCALHOST, port).into())
-}
-
-/// Opens or creates a lock file. Tries without `O_CREAT` first, which `fs.protected_regular` forbids for another
-/// user's file. Locking does not need write access.
-fn open(path: &Path) -> io::Result<File> {
-    let existing = || {
-        let mut options = File::options();
-        let for_both = options.read(true).write(true).open(path);
-        for_both.or_else(|_| File::open(path))
-    };
-    existing().or_else(|_| {
-        let mut options = File::options();
-        match options.read(true).write(true).create_new(true).open(path) {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => existing(),
-            // Other users lease ports too, so override the creator's umask.
-            Ok(created) => created
-                .set_permissions(Permissions::from_mode(0o666))
-                .map(|()| created),
-            failed => failed,
-        }
-    })
 }
 
 #[cfg(test)]
@@ -256,12 +250,13 @@ mod tests {
     }
 
     #[test]
-    fn lock_files_are_for_every_user_whatever_the_umask() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("10240");
-        drop(open(&path).unwrap());
-        let mode = fs::metadata(&path).unwrap().permissions().mode();
-        assert_eq!(mode & 0o777, 0o666);
+    fn a_dropped_lease_has_no_owner_while_a_forked_child_has_its_socket() {
+        let lease = lease().unwrap();
+        let port = lease.port();
+        assert_eq!(find_owner(port), Ok(std::process::id().cast_signed()));
+        let _inherited = lease.socket.try_clone().unwrap();
+        drop(lease);
+        assert_eq!(find_owner(port), Err(Errno::ECONNREFUSED));
     }
 
     #[test]

@@ -14,10 +14,13 @@ use failpoints::ports::{self, PortError};
 
 const SUBJECT: &str = env!("CARGO_BIN_EXE_failpoints-subject");
 
-/// Starts another process that holds a port lease until its standard input closes.
+/// Starts another process that holds a port lease until its standard input closes. It shares no directory with this one.
 fn other_harness() -> (Child, u16) {
+    let private = tempfile::tempdir().unwrap();
     let mut child = Command::new(SUBJECT)
         .arg("lease")
+        .env("TMPDIR", private.path())
+        .env("XDG_RUNTIME_DIR", private.path())
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
@@ -67,8 +70,10 @@ fn a_port_is_free_to_listen_on_while_processes_are_started() {
             let lease = ports::lease().unwrap();
             TcpListener::bind(("127.0.0.1", lease.port())).is_ok()
         });
+        let port = claim_low_port(9_000).port();
+        let can_be_claimed_again = (0..500).all(|_| ports::claim(port).is_ok());
         done.store(true, Ordering::Relaxed);
-        assert!(free);
+        assert!(free && can_be_claimed_again);
     });
 }
 
@@ -80,11 +85,29 @@ fn port_leased_by_another_process_is_unavailable_until_it_exits() {
     let by = format!("by a harness, pid {} (failpoints-subj", child.id());
     assert!(error.to_string().contains(&by), "{error}");
 
-    drop(child.stdin.take());
+    child.kill().unwrap();
     child.wait().unwrap();
     let claimed = ports::claim(port).unwrap();
     assert_eq!(claimed.port(), port);
     assert!(ports::claim(port).is_err(), "held within a process as well");
+}
+
+/// A port below the leased range that nothing listens on. Tests pass different values of `from`.
+fn claim_low_port(from: u16) -> ports::PortLease {
+    (from..from + 1_000)
+        .find_map(|port| ports::claim(port).ok())
+        .unwrap()
+}
+
+#[test]
+fn a_child_does_not_inherit_a_lease() {
+    let lease = claim_low_port(8_000);
+    let port = lease.port();
+    let (mut child, _) = other_harness();
+    drop(lease);
+    assert_eq!(ports::claim(port).unwrap().port(), port);
+    child.kill().unwrap();
+    child.wait().unwrap();
 }
 
 #[test]

@@ -21,7 +21,7 @@ const SECTIONS: &[(&str, &str, &[Row])] = &[
         ("GAUNTLET_SEGMENT_SIZE", "the size of a full segment of a [long run](../long-runs.md), which determines gauntlet's memory (default: `32MiB`); if set, it also applies in the first 20 s"),
         ("GAUNTLET_SEGMENT_BUDGET", "the disk space for sealed segments (default: `256MiB`); the newest and the first that does not hold are always kept, and deleted ones remain as summaries"),
         ("TMPDIR", "the directory for temporary files, such as unpacked archives"),
-        ("XDG_RUNTIME_DIR", "holds the locks by which concurrent runs share ports (default: the temporary directory)"),
+        ("XDG_RUNTIME_DIR", "has no effect; concurrent runs in one network namespace never share a port"),
         ("NO_COLOR TERM", "output has no colours if `NO_COLOR` is not empty, or if `TERM` is unset or `dumb`"),
         ("GOFAIL_FAILPOINTS GOFAIL_HTTP", "for `gauntlet store`, as in gofail: the failpoints to enable at the start, and the address of their HTTP interface"),
     ]),
