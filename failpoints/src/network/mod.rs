@@ -42,6 +42,7 @@ use std::fmt;
 use std::io;
 use std::net::Ipv4Addr;
 use std::os::fd::AsRawFd as _;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use nix::sys::socket::{Shutdown, shutdown};
@@ -58,6 +59,10 @@ use crate::helper::lock;
 
 /// The link endpoint name that stands for all clients.
 pub const CLIENTS: &str = "clients";
+
+/// Decides whether a proxy may use a connection that it has just opened to this port.
+#[doc(hidden)]
+pub type Admission = fn(u16) -> Pin<Box<dyn Future<Output = bool> + Send>>;
 
 /// A directed link, which carries bytes and connection attempts from one member to another.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -177,6 +182,7 @@ pub struct PeerProxies {
     /// The proxies' listeners, keyed by member name and by whether the listener is for clients rather than peers.
     listeners: Mutex<HashMap<(String, bool), Listener>>,
     observer: Arc<OnceLock<Arc<dyn Observer>>>,
+    admission: Option<Admission>,
 }
 
 /// A handle to an active link fault. Pass it to [`PeerProxies::lift`] to remove the fault.
@@ -205,7 +211,16 @@ impl PeerProxies {
             table: Arc::new(ProxyTable::default()),
             listeners: Mutex::default(),
             observer: Arc::default(),
+            admission: None,
         }
+    }
+
+    /// Like [`new`](Self::new), but a member counts as unreachable if `admission` rejects the connection to it.
+    #[doc(hidden)]
+    pub fn with_admission(admission: Admission) -> Self {
+        let mut proxies = Self::new();
+        proxies.admission = Some(admission);
+        proxies
     }
 
     /// Starts a member's peer proxy, from the advertised `listen_port` to the member's `target_port`, both on
@@ -272,6 +287,7 @@ impl PeerProxies {
             from,
             port,
             observer: Arc::clone(&self.observer),
+            admission: self.admission,
         }
     }
 

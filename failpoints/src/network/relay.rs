@@ -13,7 +13,7 @@ use super::observe::{Conversation, Observer, Side};
 use super::pump::{Pump, ResetReason};
 use super::table::{ConnectionEntry, ProxyTable};
 use super::wire::LinkState;
-use super::{Link, dialler};
+use super::{Admission, Link, dialler};
 
 /// Timeout for connecting to a member, which may be paused with a full backlog.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -36,6 +36,7 @@ pub(super) struct ProxyConfig {
     pub(super) port: u16,
     /// The observer of client connections, once one is set.
     pub(super) observer: Arc<OnceLock<Arc<dyn Observer>>>,
+    pub(super) admission: Option<Admission>,
 }
 
 /// Accepts connections until the task is aborted, which also closes them.
@@ -94,6 +95,7 @@ pub(super) async fn forward(proxy: ProxyConfig, dialler: TcpStream) {
     let (outbound_wire, back_wire) = (table.wire(outbound.clone()), table.wire(back.clone()));
     let route = Route {
         port: proxy.port,
+        admission: proxy.admission,
         outbound: (&outbound, &outbound_wire),
         back: (&back, &back_wire),
         conversation,
@@ -110,6 +112,7 @@ pub(super) async fn forward(proxy: ProxyConfig, dialler: TcpStream) {
 
 struct Route<'a> {
     port: u16,
+    admission: Option<Admission>,
     outbound: (&'a Link, &'a LinkState),
     back: (&'a Link, &'a LinkState),
     conversation: Option<Arc<dyn Conversation>>,
@@ -151,12 +154,19 @@ impl Route<'_> {
         self.wait_for_link(dialler).await?;
         let connect = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port));
         match timeout(CONNECT_TIMEOUT, connect).await {
-            Ok(Ok(target)) => Some(target),
+            Ok(Ok(target)) if self.is_admitted().await => Some(target),
             _ => {
                 self.outbound.1.unreachable.increment();
                 self.back.1.passing().await;
                 None
             }
+        }
+    }
+
+    async fn is_admitted(&self) -> bool {
+        match self.admission {
+            Some(admits) => admits(self.port).await,
+            None => true,
         }
     }
 

@@ -16,7 +16,13 @@ impl Handle {
         let mut inodes = ["tcp", "tcp6"]
             .into_iter()
             .filter_map(|table| listening_inode(&format!("/proc/{pid}/net/{table}"), port));
-        inodes.any(|inode| sockets::holds(pid, inode) || group_holding(&[pid], inode).is_some())
+        inodes.any(|inode| self.holds_socket(inode))
+    }
+
+    /// Whether a process in the member's process group has the socket `inode` open.
+    #[doc(hidden)]
+    pub fn holds_socket(&self, inode: u64) -> bool {
+        sockets::holds(self.pid(), inode) || group_holding(&[self.pid()], inode).is_some()
     }
 
     /// Whether a thread of the process is in uninterruptible sleep, which usually means that it waits for a disk.

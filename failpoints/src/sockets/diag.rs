@@ -7,7 +7,7 @@
 //! `inet_diag_find_one_icsk` in `net/ipv4/inet_diag.c` for what is looked up.
 
 use std::io;
-use std::net::SocketAddrV4;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::AsRawFd;
 
 use nix::sys::socket::{
@@ -35,6 +35,21 @@ const INODE: std::ops::Range<usize> = 84..88;
 /// The inode of the socket with these addresses; `None` if there is no such socket.
 /// Fails if the kernel does not respond, for example without the `tcp_diag` module; use `/proc/net/tcp` then.
 pub(super) fn inode(local: SocketAddrV4, remote: SocketAddrV4) -> io::Result<Option<u64>> {
+    read(&query(local, remote)?, local, remote)
+}
+
+/// The inode of the socket that accepts the connections to this address, if the kernel reports one.
+pub(super) fn listener(local: SocketAddrV4) -> Option<u64> {
+    // No connection has this remote address, so the lookup falls back to the listener.
+    let response = query(local, SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 0)).ok()?;
+    if *response.get(4..6)? != SOCK_DIAG_BY_FAMILY.to_ne_bytes() {
+        return None;
+    }
+    let inode = u32::from_ne_bytes(response.get(INODE)?.try_into().ok()?);
+    (inode != 0).then_some(inode.into())
+}
+
+fn query(local: SocketAddrV4, remote: SocketAddrV4) -> io::Result<Vec<u8>> {
     let netlink = socket(
         AddressFamily::Netlink,
         SockType::Datagram,
@@ -49,7 +64,7 @@ pub(super) fn inode(local: SocketAddrV4, remote: SocketAddrV4) -> io::Result<Opt
     )?;
     let mut response = [0; 512];
     let length = recv(netlink.as_raw_fd(), &mut response, MsgFlags::empty())?;
-    read(&response[..length], local, remote)
+    Ok(response[..length].to_vec())
 }
 
 /// The socket ID as encoded in requests and responses: ports and addresses in network byte order, each address in the

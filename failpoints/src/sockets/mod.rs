@@ -27,6 +27,23 @@ pub(crate) fn listening_inode(port: u16) -> Option<u64> {
     })
 }
 
+/// The inode of the socket that accepts the connections to a loopback address.
+#[doc(hidden)]
+pub fn listener_at(address: SocketAddr) -> Option<u64> {
+    let exactly = match address {
+        SocketAddr::V4(address) => diag::listener(address),
+        SocketAddr::V6(_) => None,
+    };
+    exactly.or_else(|| {
+        find(|row| {
+            let local = canonical(row.local_address);
+            row.state == TcpState::Listen
+                && local.port() == address.port()
+                && (local.ip().is_unspecified() || local.ip() == address.ip())
+        })
+    })
+}
+
 fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
@@ -129,6 +146,7 @@ mod tests {
         let dialled = TcpStream::connect(address).unwrap();
         let connected = connected_inode(dialled.local_addr().unwrap(), address).unwrap();
         assert_ne!(listening, connected);
+        assert_eq!(listener_at(address), Some(listening));
         let own = std::process::id() as i32;
         assert!(holds(own, listening) && holds(own, connected), "{host}");
     }

@@ -47,6 +47,7 @@ mod reproduce;
 mod segments;
 mod shrink;
 mod tables;
+mod taken_address;
 mod test;
 mod together;
 mod variations;

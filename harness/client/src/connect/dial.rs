@@ -18,7 +18,7 @@ use tonic::transport::{Channel, Endpoint, Uri};
 
 use super::endpoint::{ClientUrl, Socket, Transport};
 use super::failure::ConnectionFailure;
-use super::{ConnectOptions, RESPONSE_TIMEOUT, tls};
+use super::{ConnectOptions, RESPONSE_TIMEOUT, guard, tls};
 
 /// The first bytes that an HTTP/2 client sends: the preface and an empty SETTINGS frame.
 const HTTP2_GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
@@ -128,7 +128,7 @@ impl Dialer {
 
     async fn open_socket(&self) -> io::Result<Box<dyn Stream>> {
         match &self.url.socket {
-            Socket::Tcp(_) => {
+            Socket::Tcp(address) => {
                 // This connector tries a host's IPv4 and IPv6 addresses concurrently.
                 let mut connector = HttpConnector::new();
                 connector.enforce_http(false);
@@ -136,6 +136,7 @@ impl Dialer {
                 connector.set_connect_timeout(Some(RESPONSE_TIMEOUT));
                 let uri = self.url.url().parse().map_err(io::Error::other)?;
                 let stream = connector.call(uri).await.map_err(io::Error::other)?;
+                guard::admit(address).await?;
                 Ok(Box::new(stream.into_inner()))
             }
             Socket::Unix(path) => {

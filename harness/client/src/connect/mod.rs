@@ -4,6 +4,8 @@
 mod dial;
 mod endpoint;
 mod failure;
+#[doc(hidden)]
+pub mod guard;
 mod http;
 mod stalled;
 mod tls;

@@ -71,6 +71,10 @@ impl ExtraListener {
         format!("{host}:{}", self.port.port())
     }
 
+    pub(super) fn tcp_address(&self) -> Option<String> {
+        (self.kind != ListenerKind::Unix).then(|| self.address())
+    }
+
     fn socket_path(&self) -> Option<String> {
         let dir = self.socket_dir.as_ref()?.as_raw_fd();
         Some(format!("/proc/self/fd/{dir}/{}", self.address()))

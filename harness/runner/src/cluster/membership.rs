@@ -10,6 +10,7 @@ use checker::history::{How, MemberInfo, ObservationRecord};
 use tokio::sync::OwnedRwLockReadGuard;
 use tokio::time::timeout;
 
+use super::addresses::Owner;
 use super::lifecycle::{Lifecycle, State};
 use super::member::{Control, Life, Lineage, Member};
 use super::{Cluster, MEMBERS_DIR, add_proxy, assign_namespace, find, find_mut, new_member};
@@ -148,6 +149,7 @@ impl Cluster {
         if let Some(disks) = &self.inner.disks {
             disks.mount(name, &member.data_dir()).await?;
         }
+        self.set_owner(name, &member, &Owner::NeverStarted);
         members.insert(name.to_owned(), member);
         Ok(())
     }

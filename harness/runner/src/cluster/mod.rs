@@ -6,6 +6,7 @@
 //!
 //! A `cmd-file:` store file can add [services] and move the members to [other machines](remote); see [`environment`].
 
+mod addresses;
 mod alone;
 mod binding;
 mod client_links;
@@ -75,6 +76,7 @@ use failpoints::trace::ReleasedBy;
 use scenarios::plan::{ClusterPlan, Network, Planted, StorePin};
 use tokio::sync::{Mutex, watch};
 
+use self::addresses::{Addresses, Owner, admits_port};
 pub(crate) use self::alone::{ETCD_TIMING, LoneMember, LoneSetup};
 pub(crate) use self::binding::{WAITING_GOROUTINES, bind, failpoints_of, read_failpoints};
 pub(crate) use self::client_links::ClientLinkFault;
@@ -137,6 +139,7 @@ pub struct Cluster {
 }
 
 struct Inner {
+    addresses: Arc<Addresses>,
     data_bytes: AtomicU64,
     /// The number of times that members were restored from a snapshot.
     restores: Arc<AtomicU64>,
@@ -217,7 +220,8 @@ impl Cluster {
             None
         };
         let plan = &options.plan;
-        let proxies = (plan.peer_proxies || plan.client_proxies).then(PeerProxies::new);
+        let proxies = (plan.peer_proxies || plan.client_proxies)
+            .then(|| PeerProxies::with_admission(admits_port));
         let mut members = BTreeMap::new();
         let mut ports = Ports {
             next: options.first_port,
@@ -275,8 +279,9 @@ impl Cluster {
         }
         let is_recorded = options.plan.crash_states > 0 && environment.has_local_members();
         let recordings = is_recorded.then(Recordings::new).transpose()?;
-        Ok(Self {
+        let cluster = Self {
             inner: Arc::new(Inner {
+                addresses: Addresses::new(recorder.clone()),
                 recordings,
                 shrinker: shrink::Shrinker::default(),
                 data_bytes: AtomicU64::new(0),
@@ -302,7 +307,11 @@ impl Cluster {
                 removals: std::sync::Mutex::default(),
                 present: watch::Sender::new(Vec::new()),
             }),
-        })
+        };
+        for (name, member) in &*cluster.inner.members.lock().await {
+            cluster.set_owner(name, member, &Owner::NeverStarted);
+        }
+        Ok(cluster)
     }
 
     /// Subscribes to the names of the members that have been started and not removed.

@@ -13,6 +13,7 @@ use failpoints::process::{Handle, SpawnSpec};
 use futures_util::future::join_all;
 use scenarios::plan::{Planted, PlantedBy, StoreKind};
 
+use super::addresses::Owner;
 use super::damage::Damage;
 use super::ends::{InjectedFaults, WatchedProcess};
 use super::flip_bit::tear_at_sector;
@@ -135,12 +136,14 @@ impl Cluster {
             || inner.tracing.reach.is_some()
             || inner.options.plan.shrink
             || self.has_clocks();
+        self.set_owner(name, member, &Owner::Launching);
         let process = match recording {
             Some(_) => inner.spawner.spawn_recorded(spec).await,
             None if is_paused => inner.spawner.spawn_paused(spec).await,
             None => inner.spawner.spawn(spec).await,
         };
         let process = process.with_context(|| format!("cannot start member {name}"))?;
+        self.set_owner(name, member, &Owner::Local(process.handle()));
         let pid = process.pid().unsigned_abs();
         if let (Some(proxies), true) = (&inner.proxies, inner.options.plan.peer_proxies) {
             proxies.register(name, process.pid())?;

@@ -14,6 +14,7 @@ use checker::history::{
     Cause, How, ObservationRecord, ProcessEvent, ProcessEventKind, RangeRequest, Request,
     is_fatal_line, is_panic_line,
 };
+use client::connect::guard;
 use client::rpc::Session;
 use deploy::{Host, LinkFault, LinkFaults, Site};
 use failpoints::network::{Effect, How as CutHow, Link};
@@ -22,6 +23,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use super::addresses::Owner;
 use super::ends::InjectedFaults;
 use super::environment::POLL;
 use super::member::{Control, Life, Member};
@@ -76,7 +78,8 @@ impl RemoteState {
 }
 
 async fn relay(mut client: TcpStream, address: String) -> std::io::Result<()> {
-    let mut member = TcpStream::connect(address).await?;
+    let mut member = TcpStream::connect(&address).await?;
+    guard::admit(&address).await?;
     client.set_nodelay(true)?;
     member.set_nodelay(true)?;
     tokio::io::copy_bidirectional(&mut client, &mut member)
@@ -140,6 +143,7 @@ impl Cluster {
             let log_from = std::fs::metadata(member.log()).map_or(0, |log| log.len());
             let process = InjectedFaults::new(number, Instant::now(), recorder.clone());
             member.processes.push((log_from, Arc::new(process)));
+            self.set_owner(name, member, &Owner::RemoteUp);
             (command, member.log(), log_from, number)
         };
         let at = recorder.clock().now();
@@ -232,6 +236,7 @@ impl Cluster {
         let at = recorder.clock().now();
         let exited = |member: &mut Member| {
             member.set_running(false);
+            self.set_owner(name, member, &Owner::RemoteDown);
             let process = member.processes.last().map(|(_, process)| process.clone());
             (member.log(), member.latest_process(), process)
         };

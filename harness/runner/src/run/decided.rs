@@ -39,6 +39,10 @@ pub(crate) enum EarlyEnd {
         members: Vec<String>,
         blocked: Vec<String>,
     },
+    /// Another store has taken a member's address, so the run can no longer pass.
+    Stranger {
+        description: String,
+    },
 }
 
 impl EarlyEnd {
@@ -64,6 +68,9 @@ impl EarlyEnd {
         if let Some(member) = find_deciding_crash(admin.cluster(), plan).await {
             return Ok(Some(Self::Crash { member }));
         }
+        if let Some(description) = admin.cluster().stranger() {
+            return Ok(Some(Self::Stranger { description }));
+        }
         let Some(Focus::Deadlock(blocked)) = crash::focus() else {
             return Ok(None);
         };
@@ -75,6 +82,7 @@ impl EarlyEnd {
     pub(super) async fn record(self, admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
         let (cause, stalled) = match self {
             Self::Crash { member } => (format!("{member} crashed"), Vec::new()),
+            Self::Stranger { description } => (description, Vec::new()),
             Self::Hang { members, blocked } => {
                 for member in &members {
                     admin.cluster().identify_deadlock(member, &blocked).await?;

@@ -127,6 +127,8 @@ async fn record(
         // The error may have another cause than the crash.
         admin.recorder().note(format!("{error:#}")).await?;
         (FaultAction::Run.name(), describe(exit))
+    } else if let Some(stranger) = admin.cluster().stranger() {
+        (FaultAction::Run.name(), stranger)
     } else if let Some(exit) = exits.iter().find(|exit| is_usage_error(exit)) {
         return Err(usage(format!(
             "the store's command line is wrong: {}",

@@ -15,6 +15,7 @@ use tonic::{Code, Status};
 
 use super::decode;
 use crate::connect::Login;
+use crate::connect::guard::GuardedConnector;
 
 /// The maximum response size in bytes. It is far above tonic's default of 4 MiB, because tonic fails an oversized
 /// response with `OutOfRange`, which could be mistaken for etcd's error for a compacted revision.
@@ -162,7 +163,7 @@ impl Session {
 
     /// Like [`new`](Self::new), but presents `user`'s client certificate. Also returns whether the user has one.
     pub fn of(endpoint: &Endpoint, user: &str) -> anyhow::Result<(Self, bool)> {
-        let builder = Channel::from_shared(endpoint.origin())?.connect_timeout(CONNECT_TIMEOUT);
+        let builder = Channel::from_shared(endpoint.origin())?;
         let known = endpoint
             .tls
             .as_ref()
@@ -173,31 +174,31 @@ impl Session {
     /// Like [`new`](Self::new), but with an 8 KiB window per stream, so that unread responses apply backpressure to
     /// the member.
     pub fn with_small_window(endpoint: &Endpoint) -> anyhow::Result<Self> {
-        let builder = Channel::from_shared(endpoint.origin())?
-            .connect_timeout(CONNECT_TIMEOUT)
-            .initial_stream_window_size(SMALL_WINDOW);
+        let builder =
+            Channel::from_shared(endpoint.origin())?.initial_stream_window_size(SMALL_WINDOW);
         Self::connect_lazily(builder, endpoint, "")
     }
 
+    /// Like [`new`](Self::new) for a TCP address, but bypasses its [guard](crate::connect::guard).
+    #[doc(hidden)]
+    pub fn unguarded(endpoint: &Endpoint) -> anyhow::Result<Self> {
+        let builder = Channel::from_shared(endpoint.origin())?.connect_timeout(CONNECT_TIMEOUT);
+        Ok(Self::on(with_tls(builder, endpoint, "")?.connect_lazy()))
+    }
+
     fn connect_lazily(
-        mut builder: tonic::transport::Endpoint,
+        builder: tonic::transport::Endpoint,
         endpoint: &Endpoint,
         user: &str,
     ) -> anyhow::Result<Self> {
-        if let Some(tls) = &endpoint.tls {
-            let mut config = ClientTlsConfig::new()
-                .ca_certificate(Certificate::from_pem(&tls.ca_pem))
-                .domain_name("localhost");
-            if let Some((certificate, key)) = tls.identities.get(user) {
-                config = config.identity(Identity::from_pem(certificate, key));
-            }
-            builder = builder.tls_config(config)?;
-        }
+        let builder = with_tls(builder, endpoint, user)?;
         if endpoint.is_unix() {
             let dialer = crate::connect::Dialer::for_socket(&endpoint.address);
+            let builder = builder.connect_timeout(CONNECT_TIMEOUT);
             return Ok(Self::on(builder.connect_with_connector_lazy(dialer)));
         }
-        Ok(Self::on(builder.connect_lazy()))
+        let connector = GuardedConnector::new(&endpoint.address, CONNECT_TIMEOUT);
+        Ok(Self::on(builder.connect_with_connector_lazy(connector)))
     }
 
     pub(crate) fn on(channel: Channel) -> Self {
@@ -299,6 +300,24 @@ impl Session {
         })?);
         Ok(response.header)
     }
+}
+
+/// Applies the endpoint's TLS configuration, if it has one, with `user`'s client certificate.
+fn with_tls(
+    builder: tonic::transport::Endpoint,
+    endpoint: &Endpoint,
+    user: &str,
+) -> anyhow::Result<tonic::transport::Endpoint> {
+    let Some(tls) = &endpoint.tls else {
+        return Ok(builder);
+    };
+    let mut config = ClientTlsConfig::new()
+        .ca_certificate(Certificate::from_pem(&tls.ca_pem))
+        .domain_name("localhost");
+    if let Some((certificate, key)) = tls.identities.get(user) {
+        config = config.identity(Identity::from_pem(certificate, key));
+    }
+    Ok(builder.tls_config(config)?)
 }
 
 fn login_response(header: checker::history::ResponseHeader) -> Response {
