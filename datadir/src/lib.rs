@@ -11,6 +11,7 @@
 //! Sources: bbolt's `page.go`, `node.go` and `db.go`; etcd's `server/storage/wal` and `server/storage/schema`.
 #![forbid(unsafe_code)]
 
+mod applied;
 mod bolt;
 mod compare;
 mod decoding;
@@ -31,6 +32,7 @@ mod writer;
 
 use std::path::{Path, PathBuf};
 
+pub use applied::{AppliedState, BucketDigests, RowDifference};
 pub use bolt::{Database, Row, Rows};
 pub use compare::{Compared, Difference, compare};
 pub use decoding::{RowKind, UndecodableRow};

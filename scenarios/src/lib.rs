@@ -90,6 +90,8 @@ pub mod overlaps;
 mod overrides;
 pub mod plan;
 mod planner;
+#[doc(hidden)]
+pub mod recovery;
 mod releases;
 mod scenario;
 pub mod schema;

@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::names::{did_you_mean, nearest};
 use crate::scenario::Scenario;
 use crate::survey::{self, SURVEYS};
-use crate::{overlaps, workloads};
+use crate::{overlaps, recovery, workloads};
 
 macro_rules! library {
     ($($name:literal),* $(,)?) => {
@@ -134,6 +134,7 @@ fn files() -> Vec<(&'static str, &'static str)> {
     ];
     files
         .into_iter()
+        .chain(recovery::files())
         .chain(workloads::files())
         .chain(overlaps::files())
         .chain(LARGE_FILES)

@@ -5,9 +5,9 @@
 //! core decides whether a comparison covered enough.
 
 use crate::bugs::{self, Severity};
-use crate::workloads;
+use crate::recovery;
 
-pub const CORE: [&str; 17] = [
+pub const CORE: [&str; 16] = [
     "steady",
     "random-kills",
     "partitions",
@@ -23,8 +23,7 @@ pub const CORE: [&str; 17] = [
     "health-alarms",
     "reconfig-learner",
     "corrupt-periodic",
-    workloads::SMOKE[0],
-    workloads::SMOKE[1],
+    recovery::NAME,
 ];
 
 pub fn contains(name: &str) -> bool {

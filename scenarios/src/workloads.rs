@@ -1,4 +1,5 @@
-//! Generates the short scenarios whose crash states are restarted.
+//! Generates the `states-*` scenarios, whose crash states are restarted. Hunts and comparisons use them, since they are short.
+//! Suites have [`recovery`](crate::recovery) instead.
 //!
 //! An *event* is something at which etcd changes how it keeps its data. A *span* has a duration, such as a
 //! member's absence; a *point* has none. Both are rows of `compose/faults.toml`. A workload opens its span twice: all points add something during the
@@ -16,7 +17,7 @@ use crate::Scenario;
 use crate::compose::{Generator, InlineEpisode, inline_episodes};
 use crate::plan::Plan;
 
-/// The workloads of the `smoke` suite, which have one event each.
+/// The shortest workloads, which have one event each.
 pub const SMOKE: [&str; 2] = ["states-defrag", "states-join"];
 
 const PREFIX: &str = "states-";

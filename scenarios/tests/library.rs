@@ -57,7 +57,8 @@ fn every_scenario_is_documented() {
             scenario.name
         );
         let is_generated = scenarios::workloads::is_workload(scenario)
-            || scenarios::overlaps::is_overlap(scenario);
+            || scenarios::overlaps::is_overlap(scenario)
+            || scenarios::recovery::Recovery::of(scenario).is_some();
         let dir = if is_generated {
             "generated"
         } else {

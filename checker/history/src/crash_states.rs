@@ -21,6 +21,24 @@ pub struct CrashStates {
     pub second_crashes: u64,
     /// The votes, append responses and acknowledged changes that were compared with what was durable.
     pub promises: u64,
+    /// The different shapes that the members' states have. From format 1.17 on, as are the next five fields.
+    #[serde(skip_serializing_if = "is_default")]
+    pub shapes: u64,
+    /// The shapes of which a state was restarted and judged.
+    #[serde(skip_serializing_if = "is_default")]
+    pub restarted_shapes: u64,
+    /// The commits of databases that were compared with another at the same consistent index.
+    #[serde(skip_serializing_if = "is_default")]
+    pub commits: u64,
+    /// Why some commits were not compared, if any were not.
+    #[serde(skip_serializing_if = "is_default")]
+    pub without_commits: String,
+    /// The renames that were checked for missing syncs.
+    #[serde(skip_serializing_if = "is_default")]
+    pub renames: u64,
+    /// Describes each missing sync from whose state a member recovered, with the reason.
+    #[serde(skip_serializing_if = "is_default")]
+    pub harmless_syncs: Vec<String>,
     /// The constants that were changed in the members' memory.
     pub shrunk: Vec<String>,
     /// The numbers of chosen states that were not compared with the cluster, by reason. From format 1.11 on.
@@ -159,6 +177,12 @@ pub struct CrashWindow {
     /// Whether the same crash is harmless or impossible under the default model of the disk. From format 1.11 on.
     #[serde(skip_serializing_if = "is_default")]
     pub needs_strict_model: bool,
+    /// A sentence that names the rows in which the window's commit differs from another at the same index. From format 1.17 on.
+    #[serde(skip_serializing_if = "is_default")]
+    pub wrong_rows: String,
+    /// The member of that other commit, if either can be the wrong one. From format 1.17 on.
+    #[serde(skip_serializing_if = "is_default")]
+    pub tied_with: Option<String>,
     /// Whether the run directory has one of the bad states.
     pub is_kept: bool,
     /// The operations before and in the window. Long windows have only their ends.

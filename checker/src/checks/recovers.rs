@@ -1,7 +1,7 @@
 //! Recovers: after a crash at any point, a member starts, has the cluster's state, and has all that it acknowledged.
 //!
 //! Evidence: the harness's record of the [crash states](CrashStates) from which it restarted members. Each window of bad
-//! states is one finding, unless the machine or the way of restarting explains it. The guarantee holds only if every
+//! states, wrong commit and missing sync is one finding, unless the machine or the way of restarting explains it. The guarantee holds only if every
 //! chosen state was compared with the cluster, or has a [tolerated reason](gap_of).
 
 use super::findings::Findings;
@@ -45,6 +45,12 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     }
     findings.judged(record.restarted as usize, "crash state");
     findings.judged(record.promises as usize, "acknowledgement");
+    findings.judged(record.commits as usize, "commit");
+    findings.judged(record.renames as usize, "rename");
+    for harmless in &record.harmless_syncs {
+        let title = "a missing sync was harmless";
+        findings.remark(Finding::new(title, vec![harmless.clone()]));
+    }
     let uncompared = if record.uncompared.is_empty() {
         &released::uncompared_states(record)
     } else {
@@ -76,6 +82,7 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     }
     for (why, what) in [
         (&record.without_promises, "kind of message"),
+        (&record.without_commits, "kind of commit"),
         (&record.ended_early, "later part"),
     ] {
         findings.not_judged(Gap::NotExposed, usize::from(!why.is_empty()), what, why);
@@ -84,7 +91,7 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
         let why = "leases and accounts are compared after a restart only on etcd";
         findings.not_judged(Gap::NotExposed, 2, "state component", why);
     }
-    let figures = [
+    let mut figures = vec![
         ("file_operations", record.operations),
         ("crash_states", record.states),
         ("restarted", record.restarted),
@@ -94,6 +101,13 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
             record.windows.iter().map(|window| window.bad_states).sum(),
         ),
     ];
+    if record.shapes > 0 {
+        figures.extend([
+            ("shapes", record.shapes),
+            ("restarted_shapes", record.restarted_shapes),
+            ("commits", record.commits),
+        ]);
+    }
     findings.finish(summarize(record), &figures);
 }
 
@@ -153,6 +167,13 @@ fn summarize(record: &CrashStates) -> String {
         format!("{} of the", record.restarted)
     };
     let mut summary = format!("members recovered from {share} {states} that a crash could leave");
+    if record.shapes > 0 {
+        let shapes = count(record.shapes as usize, "shape");
+        summary += &format!(
+            ", which cover {} of their {shapes}",
+            record.restarted_shapes
+        );
+    }
     if !record.shrunk.is_empty() {
         summary += &format!("; shrunk: {}", record.shrunk.join(", "));
     }
@@ -174,6 +195,62 @@ fn operation(operation: &FileOperation) -> String {
 }
 
 fn describe(window: &CrashWindow) -> Finding {
+    let mut finding = match FindingKind::from_name(&window.problem.kind) {
+        Some(FindingKind::WrongCommit) => describe_wrong_commit(window),
+        Some(FindingKind::MissingSync) => describe_missing_sync(window),
+        _ => describe_crash(window),
+    };
+    finding.facts.circumstances.window = Some(Box::new(WindowIdentity::of(window)));
+    finding.seen(window.at())
+}
+
+fn describe_wrong_commit(window: &CrashWindow) -> Finding {
+    let CrashWindow {
+        member, problem, ..
+    } = window;
+    let index = problem.index.unwrap_or_default();
+    let lines = vec![
+        problem.text.clone(),
+        format!("The commit is {}.", operation(&window.first)),
+    ];
+    let finding = match &window.tied_with {
+        Some(other) => {
+            let title = format!("{member} and {other} committed different rows at index {index}");
+            Finding::new(title, lines).about(&[member, other])
+        }
+        None => {
+            let title = format!("{member} committed the wrong rows at index {index}");
+            Finding::new(title, lines).accusing(&[member])
+        }
+    };
+    finding.by_rule("After a crash, etcd applies the entries after its consistent index again, so all commits at one index must have the same rows.")
+}
+
+fn describe_missing_sync(window: &CrashWindow) -> Finding {
+    let member = &window.member;
+    let change = window.lost_change().unwrap_or(&window.first);
+    let title = if change.changes_data() {
+        format!("{member} relies on {}", change.change())
+    } else {
+        format!("{member} does not sync {}", change.change())
+    };
+    let mut lines = vec![window.problem.text.clone()];
+    lines.push(format!(
+        "This happened {}.",
+        count(window.bad_states as usize, "time")
+    ));
+    lines.push(format!("Not synced: {}.", operation(change)));
+    lines.push(format!("Relies on it: {}.", operation(&window.last)));
+    lines.extend(last_lines(&window.problem));
+    Finding::new(title, lines).accusing(&[member])
+}
+
+fn last_lines(problem: &CrashProblem) -> impl Iterator<Item = String> {
+    let lines = problem.lines.iter().take(10);
+    lines.map(|line| format!("Last lines: {line}"))
+}
+
+fn describe_crash(window: &CrashWindow) -> Finding {
     let CrashWindow {
         member,
         problem,
@@ -208,6 +285,9 @@ fn describe(window: &CrashWindow) -> Finding {
     };
     let title = format!("{cause} would leave {member} {result}");
     let mut lines = vec![problem.text.clone()];
+    if !window.wrong_rows.is_empty() {
+        lines.push(window.wrong_rows.clone());
+    }
     lines.extend(window.describe_loss());
     if let Some((crash, before)) = &window.first_crash {
         lines.push(format!(
@@ -229,16 +309,8 @@ fn describe(window: &CrashWindow) -> Finding {
     if last.number != first.number {
         lines.push(format!("Last bad state: after {}.", operation(last)));
     }
-    lines.extend(
-        problem
-            .lines
-            .iter()
-            .take(10)
-            .map(|line| format!("Last lines: {line}")),
-    );
-    let mut finding = Finding::new(title, lines)
-        .accusing(&[member])
-        .seen(window.at());
+    lines.extend(last_lines(problem));
+    let mut finding = Finding::new(title, lines).accusing(&[member]);
     // Signatures that describe the result of a real crash match this one too.
     let general = |kind: FindingKind, field: &str| {
         Some(Kind {
@@ -261,6 +333,5 @@ fn describe(window: &CrashWindow) -> Finding {
         problem.lines.iter().map(String::as_str),
         SHALLOW_LINES,
     );
-    finding.facts.circumstances.window = Some(Box::new(WindowIdentity::of(window)));
     Finding { says, ..finding }
 }

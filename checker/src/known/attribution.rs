@@ -224,7 +224,10 @@ impl<'b> BugExcuse<'b> {
         if bug.damages_state() {
             // A member recovers the wrong state that it already has.
             return guarantee != Guarantee::Recovers
-                || finding.finding_kind() == Some(FindingKind::WrongRecovery);
+                || matches!(
+                    finding.finding_kind(),
+                    Some(FindingKind::WrongRecovery | FindingKind::WrongCommit)
+                );
         }
         let mut declared = bug
             .shows

@@ -33,8 +33,19 @@ pub(crate) fn summary(record: &CrashStates) -> String {
         (restarted, states) if restarted == states => "All".into(),
         (restarted, _) => format!("{} of the", grouped(restarted)),
     };
+    let shapes = match (record.restarted_shapes, record.shapes) {
+        (_, 0) => String::new(),
+        (restarted, shapes) if restarted == shapes => {
+            format!(", covering all {} shapes", grouped(shapes))
+        }
+        (restarted, shapes) => format!(
+            ", covering {} of {} shapes",
+            grouped(restarted),
+            grouped(shapes)
+        ),
+    };
     format!(
-        "{share} {} states that a crash could leave were restarted.",
+        "{share} {} states that a crash could leave were restarted{shapes}.",
         grouped(record.states)
     )
 }
@@ -126,8 +137,21 @@ pub(crate) fn span(window: &CrashWindow) -> String {
     }
 }
 
-/// Two sentences: what the restarted member got wrong, and when a crash has that result.
+/// Says what is wrong, and which function did it or when a crash has that result.
 pub(crate) fn about(window: &CrashWindow) -> String {
+    let text = &window.problem.text;
+    printable(&match FindingKind::from_name(&window.problem.kind) {
+        Some(FindingKind::MissingSync) => text.clone(),
+        Some(FindingKind::WrongCommit) => format!("{text} That is {}.", event(&window.first)),
+        // The rows say more than what the restarted member served.
+        Some(FindingKind::WrongRecovery) if !window.wrong_rows.is_empty() => {
+            format!("{} {}", window.wrong_rows, when_harmful(window))
+        }
+        _ => format!("{text} {}", when_harmful(window)),
+    })
+}
+
+fn when_harmful(window: &CrashWindow) -> String {
     let again = if window.first_crash.is_some() {
         " again while it recovers,"
     } else {
@@ -145,12 +169,11 @@ pub(crate) fn about(window: &CrashWindow) -> String {
     } else {
         ""
     };
-    printable(&format!(
-        "{} It goes wrong if {} crashes{again} {}{loss}{model}.",
-        window.problem.text,
+    format!(
+        "It goes wrong if {} crashes{again} {}{loss}{model}.",
         window.member,
         span(window)
-    ))
+    )
 }
 
 #[cfg(test)]

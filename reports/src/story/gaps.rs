@@ -88,6 +88,12 @@ fn of_crash_states(record: &CrashStates) -> Vec<String> {
             record.ended_early
         ));
     }
+    if !record.without_commits.is_empty() {
+        gaps.push(format!(
+            "commits of the database ({})",
+            record.without_commits
+        ));
+    }
     let without_data = Uncompared::NoData.to_string();
     if (record.not_compared.iter()).any(|(why, states)| *states > 0 && *why != without_data) {
         gaps.push("the data of some crash states (only the start could be checked)".into());

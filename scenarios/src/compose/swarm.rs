@@ -237,16 +237,12 @@ impl Combination {
     /// A nemesis that crashes members tests what is on disk, and the others mostly test what threads do meanwhile.
     fn possible_methods(&self) -> Vec<Choice> {
         let crashes_at_stages = self.episodes().any(Episode::kills_at_stages);
-        let (crash_states, delays) = if crashes_at_stages {
-            (0.25, 0.15)
-        } else {
-            (0.04, 0.8)
-        };
+        let delays = if crashes_at_stages { 0.15 } else { 0.8 };
         let mut methods = vec![Choice::new("method:delays", delays, Effect::Delays)];
         // A state of one release cannot be compared with a reference of another.
         if !self.has_upgrade() {
-            let effect = Effect::CrashStates;
-            methods.push(Choice::new("method:crash-states", crash_states, effect));
+            // No seed chooses this, since `recovery` finds more. A user can.
+            methods.push(Choice::new("method:crash-states", 0.0, Effect::CrashStates));
         }
         if crashes_at_stages {
             methods.push(Choice::new("method:power-loss", 0.3, Effect::PowerLoss));

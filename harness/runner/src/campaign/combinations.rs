@@ -11,6 +11,7 @@ use scenarios::stores::Feature;
 use scenarios::stream::Stream;
 use scenarios::swarm::{CHOICES, Choice, Swarm};
 
+use super::parts::prepare_fitting;
 use super::{Cell, PreparedRun};
 use crate::cluster::{can_arm_stage, failpoints_of};
 use crate::subject;
@@ -61,8 +62,15 @@ impl Cell<'_> {
         }
         let upgrades_from_3_4 = !options.swaps.is_empty() && store.version.starts_with("3.4.");
         let choices = self.choices(combination, upgrades_from_3_4)?;
-        let swarm = Swarm::new(self.seed, members, choices);
-        let mut ready = self.prepare_with_fitting_choices(combination, &support, swarm)?;
+        let prepare = |choices: &[Choice]| {
+            let swarm = Swarm::new(self.seed, members, choices.to_vec());
+            self.prepare_with_choices(combination, &support, &swarm)
+        };
+        let describe = |choice: &Choice| {
+            let given = self.given_choices().map(|_| choice.name.as_str());
+            choice.check().or(given).map(str::to_owned)
+        };
+        let mut ready = prepare_fitting(&choices, prepare, describe)?;
         for stage in combination.stages().filter(|stage| !has_stage(stage)) {
             ready.plan.note_left_out(format!(
                 "the stage {} (neither its failpoint nor its function can be armed)",
@@ -97,50 +105,6 @@ impl Cell<'_> {
                 && (choice.suits_upgrade_from_3_4() || !upgrades_from_3_4)
         });
         Ok(choices)
-    }
-
-    /// Omits the choices that the store, the machine or the user's flags rule out.
-    fn prepare_with_fitting_choices(
-        &self,
-        combination: &Combination,
-        support: &Support<'_>,
-        mut swarm: Swarm,
-    ) -> anyhow::Result<PreparedRun> {
-        let prepare = |swarm: &Swarm| self.prepare_with_choices(combination, support, swarm);
-        if let Ok(ready) = prepare(&swarm)
-            && ready.missing.is_empty()
-        {
-            return Ok(ready);
-        }
-        let wanted = std::mem::take(&mut swarm.choices);
-        let mut ready = prepare(&swarm)?;
-        if !ready.missing.is_empty() {
-            return Ok(ready);
-        }
-        let mut left_out = Vec::new();
-        for choice in wanted {
-            swarm.choices.push(choice.clone());
-            let why = match prepare(&swarm) {
-                Ok(extended) if extended.missing.is_empty() => {
-                    ready = extended;
-                    continue;
-                }
-                Ok(extended) => extended.missing.join("; "),
-                Err(_) => "the other settings rule it out".into(),
-            };
-            swarm.choices.pop();
-            let given = self.given_choices().map(|_| choice.name.as_str());
-            left_out.extend(
-                choice
-                    .check()
-                    .or(given)
-                    .map(|what| format!("{what} ({why})")),
-            );
-        }
-        for part in left_out {
-            ready.plan.note_left_out(part);
-        }
-        Ok(ready)
     }
 
     fn prepare_with_choices(

@@ -5,6 +5,7 @@ pub mod coverage;
 pub mod exit_code;
 pub mod journal;
 pub mod odds;
+mod parts;
 pub mod planting;
 #[doc(hidden)]
 pub mod running;
@@ -28,6 +29,7 @@ use reports::Story;
 use scenarios::bugs::{self, Bug, Planting};
 use scenarios::combination::Combination;
 use scenarios::plan::{Action, Expectation, ExpectedVerdict, Plan};
+use scenarios::recovery::Recovery;
 use scenarios::stores::{Feature, Without};
 use scenarios::{Comparison, Overrides, Scenario};
 use serde::{Deserialize, Serialize};
@@ -90,6 +92,9 @@ impl<'a> Cell<'a> {
 
     /// Generates the plan. Installs the releases that its steps swap members to, which may take minutes.
     pub fn prepare(&self) -> anyhow::Result<PreparedRun> {
+        if let Some(recovery) = Recovery::of(self.scenario) {
+            return self.prepare_recovery(recovery);
+        }
         match Combination::of(self.scenario) {
             Some(combination) => self.prepare_combination(&combination),
             None => self.prepare_scenario(),

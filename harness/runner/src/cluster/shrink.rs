@@ -17,7 +17,7 @@ const SECOND: u64 = 1_000_000_000;
 
 /// A description, the functions that use the number, its value in etcd, and its replacement. A binary in which a number
 /// is not found keeps it.
-const NUMBERS: [(&str, &[&str], u64, u64); 6] = [
+const NUMBERS: [(&str, &[&str], u64, u64); 7] = [
     (
         "WAL segments to 16 KiB",
         &["wal.(*WAL).Save"],
@@ -53,6 +53,12 @@ const NUMBERS: [(&str, &[&str], u64, u64); 6] = [
         &["mvcc.(*store).restore"],
         10_000,
         10,
+    ),
+    (
+        "the interval of lease checkpoints to 5 s",
+        &["lease.NewLessor", "lease.newLessor"],
+        300 * SECOND,
+        5 * SECOND,
     ),
 ];
 

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::io;
+use std::mem::{Discriminant, discriminant};
 use std::path::Path;
 
 use api::pb::storagepb::{Entry, InternalRequest};
@@ -21,6 +22,19 @@ pub(super) struct WalState {
     pub term: u64,
     pub vote: u64,
     pub last: u64,
+    pub progress: WalProgress,
+}
+
+/// What else a recovery reads from a WAL. An index is 0 if there is no such record.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(super) struct WalProgress {
+    pub commit: u64,
+    pub snapshot: u64,
+    pub membership_change: u64,
+    /// The index of the last entry that replaced another.
+    pub overwritten: u64,
+    /// The kind of the last record.
+    pub tail: Option<Discriminant<WalRecord>>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -51,7 +65,7 @@ pub(super) struct MemberWal {
     member: String,
     cursors: HashMap<u64, WalCursor>,
     terms: BTreeMap<u64, u64>,
-    written: WalState,
+    pub written: WalState,
     /// The writes that are not durable yet, each with its number in the replay and the state after it.
     unsynced: VecDeque<(u64, WalState)>,
     pub durable: WalState,
@@ -123,6 +137,7 @@ impl MemberWal {
             .read(&replay.location(file))?
         {
             let state = &mut self.written;
+            state.progress.tail = Some(discriminant(&record));
             match record {
                 WalRecord::Metadata(ids) => {
                     logs.ids.insert(
@@ -134,11 +149,10 @@ impl MemberWal {
                     );
                 }
                 WalRecord::State(hard) => {
-                    *state = WalState {
-                        term: hard.term,
-                        vote: hard.vote,
-                        last: state.last.max(hard.commit),
-                    }
+                    state.term = hard.term;
+                    state.vote = hard.vote;
+                    state.last = state.last.max(hard.commit);
+                    state.progress.commit = hard.commit;
                 }
                 WalRecord::Snapshot(mark) => {
                     if mark.index > state.last
@@ -150,8 +164,15 @@ impl MemberWal {
                         self.terms = BTreeMap::from([(mark.index, mark.term)]);
                     }
                     state.last = state.last.max(mark.index);
+                    state.progress.snapshot = mark.index;
                 }
                 WalRecord::Entry(entry) => {
+                    if entry.index <= state.last {
+                        state.progress.overwritten = entry.index;
+                    }
+                    if entry.r#type != 0 {
+                        state.progress.membership_change = entry.index;
+                    }
                     state.last = entry.index;
                     self.terms.split_off(&entry.index);
                     let previous = self.terms.get(&entry.index.saturating_sub(1)).copied();

@@ -82,7 +82,7 @@ pub(super) fn choose(
         .values()
         .map(|states| states.iter().collect())
         .collect();
-    take_turns(&lists, &[], budget)
+    take_turns(&lists, budget)
 }
 
 /// The simpler crashes that may explain a bad state: a kill, and then each single loss, the latest first.

@@ -6,7 +6,8 @@
 //! 1. `timeline` replays the recordings, and lists the states after each operation. On the way, `log` rebuilds the
 //!    cluster's Raft log from the WAL writes, and what was durable is compared with what members sent (`promises`) and
 //!    with what clients saw succeed (`acknowledged`, `voters`).
-//! 2. `sample` chooses states, so that rare kinds of window come first.
+//!    `commits` compares all commits of the databases, and `syncs` looks for missing syncs.
+//! 2. `sample` chooses the first and the last state of each of the `shapes`.
 //! 3. `export` writes each, and `restart` starts the real binary on it.
 //!    For etcd, `leader` stands in for the cluster, and `served` reads the member's state. It must equal that of a
 //!    member which got the same log and never crashed. Other stores are compared with the checker's model (`history`).
@@ -38,13 +39,9 @@
 //! The result is inconclusive if a replay does not give the directory that the member left, if the member uses a
 //! writable memory mapping or asynchronous I/O, which ptrace does not see, or if it keeps syncing files outside its
 //! data directory.
-//!
-//! # The settings of the `states-*` scenarios
-//!
-//! `brief_holds` delays some file operations, and `shrink` replaces the constants that `cluster::shrink` lists.
-//! The steps wait for a number of writes, not for a time, so a slow machine does not make a run test less.
 
 mod acknowledged;
+mod commits;
 mod export;
 mod history;
 mod kept;
@@ -57,6 +54,8 @@ mod raft;
 mod restart;
 mod sample;
 mod served;
+mod shapes;
+mod syncs;
 mod timeline;
 mod voters;
 mod windows;
@@ -68,6 +67,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, ensure};
 use checker::history::{CrashStates, CrashWindow, MissingSync, ObservationRecord};
 use checker::known::{Failure, Target};
+use checker::verdict::FindingKind;
 use datadir::Database;
 use failpoints::disk::Metadata;
 use futures_util::future::BoxFuture;
@@ -242,7 +242,17 @@ async fn explore(
     count(&reader.timeline, &results, record);
     let timeline = &mut reader.timeline;
     let mut windows = windows::describe(timeline, &results, record);
+    let wrong = block_in_place(|| commits::find_wrong(timeline, recordings, &results))?;
+    windows::add_wrong_commits(timeline, wrong, &mut windows);
     let explained = losses::explain(&restarter, timeline, results, &mut windows).await;
+    let breaches = syncs::judge(&restarter, timeline).await?;
+    record.harmless_syncs = breaches.harmless;
+    for reason in &breaches.unjudged {
+        record.add_uncompared(reason);
+    }
+    for (breach, problem) in breaches.violations {
+        windows.push(windows::of_breach(timeline, breach, problem));
+    }
     add_windows(&restarter, timeline, windows, dir, record).await?;
     searched.and(explained)
 }
@@ -269,28 +279,26 @@ async fn search(
         )),
         _ => None,
     };
+    let suspects = commits::suspects(&timeline.commits);
     if let Some(mut states) = focused {
+        add_missing(&mut states, suspects);
         // A run that restarts no state with data is inconclusive, and a build with the fix may have none like the window's.
-        if let Some(intact) = timeline.intact_state("m1")
-            && !states.contains(&intact)
-        {
-            states.push(intact);
-        }
+        add_missing(&mut states, timeline.intact_state("m1"));
         return restarter
             .judge(timeline, states, results, 0, on_progress)
             .await;
     }
     let budget = plan.cluster.crash_states as usize;
     let later = budget / SECOND_CRASH_SHARE;
-    let mut aimed = match focus() {
+    let aimed = match focus() {
         Some(Focus::Functions(functions)) => {
             sample::within(timeline, &functions, budget / FUNCTIONS_SHARE, stream)
         }
         _ => Vec::new(),
     };
-    let mut first = sample::choose_first(timeline, budget - later - aimed.len(), stream);
-    aimed.retain(|state| !first.contains(state));
-    first.extend(aimed);
+    let mut first = sample::choose_first(timeline, budget - later - aimed.len());
+    add_missing(&mut first, aimed);
+    add_missing(&mut first, suspects);
     restarter
         .judge(timeline, first.clone(), results, later, on_progress)
         .await?;
@@ -310,7 +318,6 @@ async fn search(
         timeline,
         members,
         later.max(budget.saturating_sub(first.len())),
-        stream,
     );
     for _ in 0..NARROWING_ROUNDS {
         next.extend(windows::states_at_edges(timeline, results));
@@ -321,6 +328,23 @@ async fn search(
     Ok(())
 }
 
+fn add_missing(states: &mut Vec<State>, more: impl IntoIterator<Item = State>) {
+    for state in more {
+        if !states.contains(&state) {
+            states.push(state);
+        }
+    }
+}
+
+/// The number of different shapes among these states, without those after a second crash.
+fn count_shapes(timeline: &Timeline, states: impl Iterator<Item = State>) -> u64 {
+    let of_members = states.filter(|state| timeline.processes[state.process].first_crash.is_none());
+    let shapes: BTreeSet<_> = of_members
+        .filter_map(|state| timeline.shape(state))
+        .collect();
+    shapes.len() as u64
+}
+
 fn count(timeline: &Timeline, results: &Results, record: &mut CrashStates) {
     record.operations = timeline
         .processes
@@ -329,6 +353,12 @@ fn count(timeline: &Timeline, results: &Results, record: &mut CrashStates) {
         .sum();
     record.states = timeline.states(0).count() as u64;
     record.promises = timeline.promises;
+    record.commits = timeline.commits.count_compared();
+    record.without_commits = timeline.commits.why_uncompared.into();
+    record.renames = timeline.renames;
+    record.shapes = count_shapes(timeline, timeline.states(0));
+    let tried = results.iter().filter(|(_, result)| result.was_tried());
+    record.restarted_shapes = count_shapes(timeline, tried.map(|(state, _)| *state));
     if timeline.model == Metadata::Strict {
         record.missing_syncs = losses::missing_syncs(timeline).into_keys().collect();
     }
@@ -357,6 +387,7 @@ async fn add_windows(
     // The windows that ask least of the disk come first.
     windows.sort_by_key(|Described { window, .. }| {
         (
+            window.problem.kind == FindingKind::MissingSync.name(),
             window.needs_strict_model,
             window.lost_change().map(|change| !change.changes_data()),
         )
@@ -387,7 +418,12 @@ async fn add_windows(
         example, promised, ..
     } = windows[leading];
     let window = &mut record.windows[leading];
-    if window.failed_control.is_none() {
+    // A restart does not show these.
+    let is_only_recorded = matches!(
+        FindingKind::from_name(&window.problem.kind),
+        Some(FindingKind::WrongCommit | FindingKind::MissingSync)
+    );
+    if window.failed_control.is_none() && !is_only_recorded {
         let keep = async {
             let files = export(example)?;
             window.query = restarter

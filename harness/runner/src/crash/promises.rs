@@ -129,6 +129,7 @@ mod tests {
             term: 5,
             vote: 2,
             last: 10,
+            ..WalState::default()
         };
         for (message, expected) in [
             (message(raft::APPEND_RESPONSE, 5, 10), None),

@@ -3,16 +3,13 @@
 //! A rename replaces a whole file, as at the end of a defragmentation or of a snapshot. The states around rare renames
 //! are always restarted.
 //!
-//! A state is *settled* unless its thread is in the middle of a batch of writes. Three lists take turns:
+//! The others are chosen by their [shape](super::shapes), in rounds: the first state of each shape, then the last, and then
+//! those in between, by bisection. Within a round, the kinds of crash take turns, and rare shapes come first. The seed has no
+//! part in this.
 //!
-//! 1. One torn or reordered state for each kind of operation.
-//! 2. For each kind of operation and each step of the scenario, the last settled kill or power loss. Kinds that occur in
-//!    few steps come first. This list has two turns.
-//! 3. All settled states.
-//!
-//! The seed chooses among equals, and orders the remaining states.
+//! A state is *settled* unless its thread is in the middle of a batch of writes.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 
 use checker::history::{CrashWindow, FileOperation, Loss};
 use failpoints::disk::Crash;
@@ -24,9 +21,9 @@ use super::timeline::{State, Timeline};
 const RARE_MAX: usize = 12;
 
 /// Returns the states around rare events, and others up to `budget`. The others get at least half of it.
-pub(super) fn choose_first(timeline: &Timeline, budget: usize, stream: &mut Stream) -> Vec<State> {
+pub(super) fn choose_first(timeline: &Timeline, budget: usize) -> Vec<State> {
     let rare = around_rare_events(timeline);
-    let mut chosen = choose(timeline, 0, budget + rare.len(), stream);
+    let mut chosen = choose(timeline, 0, budget + rare.len());
     chosen.retain(|state| !rare.contains(state));
     chosen.truncate(budget - rare.len().min(budget / 2));
     chosen.extend(rare);
@@ -61,53 +58,58 @@ fn around_rare_events(timeline: &Timeline) -> Vec<State> {
     states
 }
 
+/// The states of each shape, in order, for the processes from `from` on.
+fn by_shape(timeline: &Timeline, from: usize) -> Vec<Vec<State>> {
+    let mut shapes: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for state in timeline.states(from) {
+        shapes.entry(timeline.shape(state)).or_default().push(state);
+    }
+    shapes.into_values().collect()
+}
+
+/// The first state, the last, and then the settled ones in between, by bisection. Returns at most `budget`.
+fn spread(timeline: &Timeline, states: &[State], budget: usize) -> Vec<State> {
+    let [first, between @ .., last] = states else {
+        return states.to_vec();
+    };
+    let mut settled = between.to_vec();
+    settled.retain(|state| is_settled(timeline, *state));
+    let mut order = vec![*first, *last];
+    let mut parts = VecDeque::from([settled.as_slice()]);
+    while order.len() < budget
+        && let Some(part) = parts.pop_front()
+    {
+        if let (before, [middle, after @ ..]) = part.split_at(part.len() / 2) {
+            order.push(*middle);
+            parts.extend([before, after]);
+        }
+    }
+    order
+}
+
 /// Returns at most `budget` states of the processes from `from` on, most important first.
-pub(super) fn choose(
-    timeline: &Timeline,
-    from: usize,
-    budget: usize,
-    stream: &mut Stream,
-) -> Vec<State> {
-    let mut all = Vec::from_iter(timeline.states(from));
-    let kind = |state: &State| timeline.operation(*state).kind;
-    let group = |state: &State| (kind(state), timeline.steps_before(*state));
-    let is_whole = |state: &State| matches!(state.crash, Crash::Kill | Crash::PowerLoss);
-    let is_settled = |state: &&State| is_settled(timeline, **state);
-    let settled = all
-        .iter()
-        .filter(is_settled)
-        .filter(|state| is_whole(state));
-    let last: HashMap<_, _> = settled
-        .map(|state| ((group(state), state.process), *state))
+pub(super) fn choose(timeline: &Timeline, from: usize, budget: usize) -> Vec<State> {
+    let mut shapes = by_shape(timeline, from);
+    // A member that has no data yet may start afresh, so its states show little.
+    let lacks_data = |states: &[State]| !timeline.promised(states[0]).has_data();
+    shapes.sort_by_cached_key(|states| (lacks_data(states), states.len(), states[0]));
+    let mut orders: Vec<_> = (shapes.iter())
+        .map(|states| spread(timeline, states, budget))
         .collect();
-    shuffle(&mut all, stream);
-
-    let mut seen = HashSet::new();
-    let mut kinds = Vec::from_iter(
-        all.iter()
-            .filter(|state| !is_whole(state) && seen.insert((state.crash.name(), kind(state)))),
-    );
-    shuffle(&mut kinds, stream);
-
-    let mut seen = HashSet::new();
-    let is_last = |state: &&State| last.get(&(group(state), state.process)) == Some(state);
-    let mut groups = Vec::from_iter(
-        all.iter()
-            .filter(is_last)
-            .filter(|state| seen.insert(group(state))),
-    );
-    let mut steps: HashMap<u64, usize> = HashMap::new();
-    groups
-        .iter()
-        .for_each(|state| *steps.entry(kind(state)).or_default() += 1);
-    groups.sort_by_key(|state| steps[&kind(state)]);
-
-    let [even, odd] = [0, 1].map(|first| groups.iter().skip(first).step_by(2).copied().collect());
-    take_turns(
-        &[kinds, even, odd, all.iter().filter(is_settled).collect()],
-        &all,
-        budget,
-    )
+    let mut chosen = Vec::new();
+    for round in 0.. {
+        orders.retain(|order| round < order.len());
+        if orders.is_empty() || chosen.len() == budget {
+            break;
+        }
+        let mut by_crash: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for state in orders.iter().map(|order| &order[round]) {
+            by_crash.entry(state.crash.name()).or_default().push(state);
+        }
+        let lists: Vec<_> = by_crash.into_values().collect();
+        chosen.extend(take_turns(&lists, budget - chosen.len()));
+    }
+    chosen
 }
 
 /// Returns at most `budget` settled states after the operations that these functions made. Kinds of operation take turns.
@@ -136,7 +138,7 @@ pub(super) fn within(
             .or_default()
             .push(state);
     }
-    take_turns(&by_kind.into_values().collect::<Vec<_>>(), &[], budget)
+    take_turns(&by_kind.into_values().collect::<Vec<_>>(), budget)
 }
 
 fn is_settled(timeline: &Timeline, state: State) -> bool {
@@ -204,7 +206,7 @@ pub(super) fn near(
         }),
         all.iter().rev().collect(),
     ];
-    take_turns(&lists, &[], budget)
+    take_turns(&lists, budget)
 }
 
 pub(super) fn shuffle<T>(states: &mut [T], stream: &mut Stream) {
@@ -213,12 +215,11 @@ pub(super) fn shuffle<T>(states: &mut [T], stream: &mut Stream) {
     }
 }
 
-pub(super) fn take_turns(lists: &[Vec<&State>], rest: &[State], budget: usize) -> Vec<State> {
+pub(super) fn take_turns(lists: &[Vec<&State>], budget: usize) -> Vec<State> {
     let turns = (0..lists.iter().map(Vec::len).max().unwrap_or(0))
         .flat_map(|turn| lists.iter().filter_map(move |list| list.get(turn).copied()));
     let mut chosen = HashSet::new();
     turns
-        .chain(rest)
         .copied()
         .filter(|state| chosen.insert(*state))
         .take(budget)
@@ -231,15 +232,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_states_around_a_rare_rename_are_chosen_whatever_the_budget_and_seed() {
+    fn the_states_around_a_rare_rename_are_chosen_whatever_the_budget() {
         let mut verbs = vec!["write"; 500];
         verbs[300] = "rename";
         let mut timeline = timeline(1, &verbs);
         timeline.history.serving_since.insert("m1".into(), 0);
         for budget in 1..20 {
-            let chosen = choose_first(&timeline, budget, &mut Stream::new(budget as u64, "test"));
+            let chosen = choose_first(&timeline, budget);
             assert!(chosen.ends_with(&[299, 300].map(|operation| state(operation, Crash::Kill))));
-            assert!(budget < 4 || chosen.len() == budget);
         }
+    }
+
+    #[test]
+    fn the_ends_of_every_shape_come_before_its_other_states() {
+        let verbs = [&["sync"; 9][..], &["remove"], &["create"; 3]].concat();
+        let timeline = timeline(1, &verbs);
+        let chosen = |budget| {
+            let states = choose(&timeline, 0, budget).into_iter();
+            states.map(|state| state.operation).collect::<Vec<_>>()
+        };
+        assert_eq!(chosen(1), [9], "the rarest shape");
+        assert_eq!(chosen(7), [9, 0, 10, 12, 8, 11, 4]);
+        assert_eq!(chosen(99).len(), verbs.len());
     }
 }

@@ -9,14 +9,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use checker::history::{CrashProblem, CrashStates, CrashStrip, CrashWindow};
+use checker::history::{CrashProblem, CrashStates, CrashStrip, CrashWindow, FileOperation, Loss};
 use checker::known::Symptom;
+use checker::verdict::FindingKind;
 use failpoints::disk::Crash;
 use failpoints::fnv1a;
 
 use super::Results;
+use super::commits::WrongCommit;
 use super::promises::Promised;
-use super::restart::StateResult;
+use super::restart::{StateResult, problem};
+use super::syncs::Breach;
 use super::timeline::{BrokenPromise, State, Timeline};
 
 const WINDOWS_MAX: usize = 50;
@@ -43,7 +46,9 @@ pub(super) struct Described {
     /// One of its bad states, and what the member had acknowledged in it.
     pub example: State,
     pub promised: Promised,
-    /// False for a broken promise, which is seen in the recording and does not depend on how members are restarted.
+    /// Its bad states.
+    pub bad: Vec<State>,
+    /// False for what is seen in the recording, and does not depend on how members are restarted.
     pub was_restarted: bool,
 }
 
@@ -293,13 +298,7 @@ pub(super) fn describe(
         described.is_exact = promise.is_some()
             || lost_kind(timeline, first).is_none()
                 && window.gaps(timeline, results).iter().all(Vec::is_empty);
-        let earlier = timeline.processes[process].first_crash;
-        described.first_crash = earlier.map(|state| {
-            (
-                state.crash.name().to_owned(),
-                timeline.describe(state.process, state.operation),
-            )
-        });
+        described.first_crash = describe_first_crash(timeline, process);
         let count = timeline.processes[process].operations.len();
         let near = [first, last]
             .map(|end| end.operation.saturating_sub(MARGIN)..count.min(end.operation + MARGIN + 1));
@@ -313,17 +312,83 @@ pub(super) fn describe(
             promised: promise
                 .map_or_else(|| timeline.promised(example), |promise| promise.promised),
             was_restarted: promise.is_none(),
+            bad: window.bad,
         }
     };
     all.into_iter().take(WINDOWS_MAX).map(describe).collect()
 }
 
+/// The window of one operation that the recording shows to be wrong.
+fn at_operation(timeline: &Timeline, state: State, problem: CrashProblem) -> Described {
+    let mut operation = timeline.describe(state.process, state.operation);
+    operation.is_bad = Some(true);
+    let mut window = CrashWindow::default();
+    window.member = timeline.member(state).to_owned();
+    window.problem = problem;
+    window.crashes = vec![state.crash.name().to_owned()];
+    window.bad_states = 1;
+    window.steps_before = timeline.steps_before(state) as u64;
+    window.first = operation.clone();
+    window.last = operation.clone();
+    window.example = Some(operation);
+    window.is_exact = true;
+    window.first_crash = describe_first_crash(timeline, state.process);
+    Described {
+        window,
+        example: state,
+        promised: timeline.promised(state),
+        bad: vec![state],
+        was_restarted: false,
+    }
+}
+
+fn describe_first_crash(timeline: &Timeline, process: usize) -> Option<(String, FileOperation)> {
+    let state = timeline.processes[process].first_crash?;
+    let operation = timeline.describe(state.process, state.operation);
+    Some((state.crash.name().to_owned(), operation))
+}
+
+/// Names the rows of each wrong commit in the window that has its state. If the restart showed no harm, the first wrong
+/// commit of each bucket gets a window of its own.
+pub(super) fn add_wrong_commits(
+    timeline: &Timeline,
+    commits: Vec<WrongCommit>,
+    windows: &mut Vec<Described>,
+) {
+    let mut buckets = BTreeSet::new();
+    for commit in commits {
+        let is_first = buckets.insert(commit.bucket);
+        let mut restarted = windows.iter_mut().filter(|found| found.was_restarted);
+        if let Some(found) = restarted.find(|found| found.bad.contains(&commit.state)) {
+            if found.window.wrong_rows.is_empty() {
+                found.window.wrong_rows = commit.text;
+            }
+        } else if is_first {
+            let mut problem = problem(FindingKind::WrongCommit, commit.bucket, commit.text);
+            problem.index = Some(commit.index);
+            let mut found = at_operation(timeline, commit.state, problem);
+            found.window.lost = Some(Loss::Nothing);
+            found.window.tied_with = commit.tied_with;
+            windows.push(found);
+        }
+    }
+}
+
+/// The window from a change that was not synced to the operation that relies on it.
+pub(super) fn of_breach(timeline: &Timeline, breach: Breach, problem: CrashProblem) -> Described {
+    let mut found = at_operation(timeline, breach.state, problem);
+    let window = &mut found.window;
+    window.first = breach.unsynced.clone();
+    window.bad_states = breach.count;
+    window.lost = Some(Loss::Change(breach.unsynced));
+    window.around = vec![window.first.clone(), window.last.clone()];
+    found
+}
+
 #[cfg(test)]
 mod tests {
     use checker::history::Uncompared;
-    use checker::verdict::FindingKind;
 
-    use super::super::restart::problem;
     use super::super::timeline::tests::{state, timeline};
     use super::*;
 

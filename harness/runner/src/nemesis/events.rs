@@ -21,6 +21,9 @@ const CRASH_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The message that etcd logs instead of compacting its Raft log, for 30 s after it has sent a snapshot.
 const COMPACTION_POSTPONED: &str = "skip compaction since there is an inflight snapshot";
 
+/// Since 3.6, etcd compacts its Raft log right after this message, and before it applies another entry.
+const SNAPSHOT_SAVED: &str = "saved snapshot to disk";
+
 #[derive(Debug, thiserror::Error)]
 #[error("the event that the step waits for did not occur within {within_ms} ms: {event}{reason}")]
 pub(super) struct EventTimeout {
@@ -243,6 +246,8 @@ impl Nemesis {
             let leader = self.admin.leader(super::STEP_LIMIT).await?;
             let (mut tail, mut first_index) = (cluster.log_tail(&leader).await?, 0);
             let mut postponed_at = 0;
+            // The last snapshot on disk, unless the compaction that follows it was postponed.
+            let mut saved = None;
             while let Some(status) = self
                 .status_of(&leader)
                 .await?
@@ -252,8 +257,15 @@ impl Nemesis {
                     first_index = first_index.max(first_index_in(line).unwrap_or(0));
                     if line.contains(COMPACTION_POSTPONED) {
                         postponed_at = status.raft_applied_index;
+                        saved = None;
+                    } else if line.contains(SNAPSHOT_SAVED) {
+                        saved = number_after(line, r#""snapshot-index":"#);
                     }
                 })?;
+                if let Some(saved) = saved.filter(|saved| *saved < status.raft_applied_index) {
+                    first_index =
+                        first_index.max(saved.saturating_sub(self.catch_up_entries(&leader)));
+                }
                 // The embedded store's WAL has another format, so it appears to have no entries.
                 let last = match cluster.last_entry(member).await {
                     Some((_, index @ 1..)) => Some(index),
@@ -318,13 +330,7 @@ impl Nemesis {
 /// (`"compacted Raft logs"`, `compact-index`), and on startup it begins after the last snapshot (raft's `newRaft …
 /// applied: N`). Sources: etcd server/etcdserver/server.go `snapshot`, raft/raft.go `newRaft`.
 fn first_index_in(line: &str) -> Option<u64> {
-    let number = |after: &str| {
-        let (_, rest) = line.split_once(after)?;
-        let end = rest
-            .find(|c: char| !c.is_ascii_digit())
-            .unwrap_or(rest.len());
-        rest[..end].parse::<u64>().ok()
-    };
+    let number = |label| number_after(line, label);
     if line.contains("ompacted Raft logs") || line.contains("ompacted raft log") {
         return number(r#""compact-index":"#).or_else(|| number("raft log at "));
     }
@@ -332,6 +338,14 @@ fn first_index_in(line: &str) -> Option<u64> {
         return number("applied: ").map(|applied| applied + 1);
     }
     None
+}
+
+fn number_after(line: &str, label: &str) -> Option<u64> {
+    let (_, rest) = line.split_once(label)?;
+    let end = rest
+        .find(|c: char| !c.is_ascii_digit())
+        .unwrap_or(rest.len());
+    rest[..end].parse().ok()
 }
 
 fn describe_event(event: &Event) -> String {

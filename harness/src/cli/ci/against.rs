@@ -17,6 +17,7 @@ use runner::subject::{self, Subject};
 use runner::system::console::{causes, errln};
 use runner::system::signals;
 use runner::system::usage::usage;
+use scenarios::workloads::is_workload;
 use scenarios::{Scenario, smoke};
 use triage::replay;
 
@@ -59,6 +60,12 @@ pub(super) fn main(
         required = args.suite.scenarios_for(&builds[..1]);
         required.extend(args.suite.combinations(&args.combination)?);
         optional = SuiteName::Full.scenarios();
+        optional.extend(
+            scenarios::library()
+                .iter()
+                .filter(|it| is_workload(it))
+                .cloned(),
+        );
         optional.retain(|scenario| required.iter().all(|other| other.name != scenario.name));
     }
     let [required, optional] = [required, optional].map(|scenarios| of_shard(scenarios, args));

@@ -22,6 +22,7 @@ use runner::system::usage::usage;
 use runner::system::{output, signals};
 use scenarios::combination::Combination;
 use scenarios::plan::StoreKind;
+use scenarios::workloads::is_workload;
 use scenarios::{Scenario, smoke};
 
 use self::publish::JobFiles;
@@ -326,6 +327,8 @@ impl SuiteName {
         let all = scenarios::library().iter();
         let has = |scenario: &&Scenario| match self {
             Self::Smoke => smoke::contains(&scenario.name),
+            // `recovery` has their events.
+            _ if is_workload(scenario) => false,
             Self::Full => !scenarios::SLOW.contains(&scenario.name.as_str()),
             Self::Explore => false,
             Self::Nightly => true,

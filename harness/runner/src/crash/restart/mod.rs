@@ -73,6 +73,11 @@ impl StateResult {
         }
     }
 
+    /// Whether a member was started on the state.
+    pub(super) fn was_tried(&self) -> bool {
+        *self != Self::Uncompared(Uncompared::NotTried)
+    }
+
     pub(super) fn is_bad(&self) -> bool {
         matches!(self, Self::Bad(_))
     }
@@ -119,7 +124,7 @@ pub(super) struct Restarter<'a> {
     pub recordings: &'a Recordings,
     pub log: Arc<ClusterLog>,
     pub expectations: Expectations,
-    is_etcd: bool,
+    pub is_etcd: bool,
     /// Whether members start with etcd's defaults, and are read together with their [queries](super::queries).
     is_demonstration: bool,
     timeouts: AtomicUsize,

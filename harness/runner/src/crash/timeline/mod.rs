@@ -23,9 +23,12 @@ use failpoints::disk::{Crash, Metadata};
 
 pub(super) use self::reader::Reader;
 use super::acknowledged::Acknowledged;
+use super::commits::Commits;
 use super::history::History;
 use super::promises::Promised;
 use super::restart::problem;
+use super::shapes::Shape;
+use super::syncs::Breach;
 use crate::cluster::RecordedProcess;
 
 /// One crash after one operation of a process.
@@ -39,11 +42,13 @@ pub(super) struct State {
 pub(super) struct Operation {
     pub at: u64,
     pub verb: &'static str,
-    path: PathBuf,
+    pub path: PathBuf,
     pub functions: Arc<[String]>,
     /// Equal for operations with the same verb, kind of file and callers.
     pub kind: u64,
     pub crashes: Vec<Crash>,
+    /// The shape of the state that each of those crashes leaves.
+    pub shapes: Vec<Shape>,
     /// Whether it made an earlier change, or itself, durable.
     is_sync: bool,
     /// Its index among the recorded calls. Which of those change something depends on the model.
@@ -153,6 +158,11 @@ pub(super) struct Timeline {
     pub broken: Vec<BrokenPromise>,
     /// The number of messages and responses that were compared with what was durable.
     pub promises: u64,
+    pub commits: Commits,
+    /// The first breach of each kind of the rules on syncs.
+    pub breaches: Vec<Breach>,
+    /// The number of renames that were checked against those rules.
+    pub renames: u64,
     members: BTreeMap<String, Member>,
     /// The value of [`Promised::write`] for an only voter.
     writes: Series<u64>,
@@ -166,6 +176,9 @@ impl Timeline {
             model,
             broken: Vec::new(),
             promises: 0,
+            commits: Commits::default(),
+            breaches: Vec::new(),
+            renames: 0,
             members: BTreeMap::new(),
             writes: Series::default(),
         }
@@ -342,6 +355,14 @@ impl Timeline {
 
     pub(super) fn operation(&self, state: State) -> &Operation {
         &self.processes[state.process].operations[state.operation]
+    }
+
+    /// `None` for a state that the timeline does not list, such as a single loss.
+    pub(super) fn shape(&self, state: State) -> Option<Shape> {
+        let operation = self.operation(state);
+        let mut crashes = operation.crashes.iter();
+        let position = crashes.position(|crash| *crash == state.crash)?;
+        operation.shapes.get(position).copied()
     }
 
     /// The number of steps that began before a state.

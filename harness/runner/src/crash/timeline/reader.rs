@@ -10,17 +10,20 @@ use client::clock::RunClock;
 use failpoints::disk::{Crash, Metadata, Replay, Replayed};
 use failpoints::fnv1a;
 use failpoints::recording::{self, Call};
-use scenarios::plan::{Plan, StoreKind};
+use scenarios::plan::{Action, Plan, StoreKind};
 use tempfile::TempDir;
 
 use super::{BrokenPromise, Operation, Process, State, Timeline, Unsynced};
 use crate::cluster::{RecordedProcess, Recordings};
 use crate::crash::FULL_DISK_ADVICE;
 use crate::crash::acknowledged::find_entries;
+use crate::crash::commits::MemberDatabase;
 use crate::crash::history::History;
 use crate::crash::log::{ClusterLog, Logs, MemberWal};
 use crate::crash::promises::check_message;
 use crate::crash::raft::{Connection, Message};
+use crate::crash::shapes::{Contents, Names, Transition, shape};
+use crate::crash::syncs::{Change, SyncOrder, add_breach};
 
 /// The number of the store's functions that are shown for an operation.
 const FUNCTIONS_MAX: usize = 6;
@@ -32,6 +35,9 @@ pub(in crate::crash) struct Reader<'a> {
     pub timeline: Timeline,
     /// Whether some member was told not to sync, so that an acknowledged write need not be durable.
     pub never_syncs: bool,
+    /// Whether an index stands for the same rows throughout the run. Releases encode some rows differently, and a cluster
+    /// that has lost entries uses their indexes again.
+    has_one_log: bool,
     plan: &'a Plan,
     recordings: &'a Recordings,
     logs: Logs,
@@ -53,9 +59,26 @@ struct Files {
 /// What one process of a member has written, synced and sent.
 struct Durability {
     wal: MemberWal,
+    database: MemberDatabase,
     /// The number and time of each change that is not durable yet.
     unsynced: Vec<(u64, u64)>,
     connections: HashMap<u64, Connection>,
+}
+
+impl Durability {
+    fn written(&self) -> Contents {
+        Contents {
+            wal: self.wal.written,
+            database: self.database.written,
+        }
+    }
+
+    fn durable(&self) -> Contents {
+        Contents {
+            wal: self.wal.durable,
+            database: self.database.durable,
+        }
+    }
 }
 
 impl<'a> Reader<'a> {
@@ -73,9 +96,17 @@ impl<'a> Reader<'a> {
         let history_end = history
             .end
             .map(|at| (at, "the history is too long".to_owned()));
+        let never_syncs = plan.cluster.flag_sets().any(|flags| flags.skips_fsync());
+        let starts_over = plan.steps.iter().any(|step| {
+            matches!(
+                step.action,
+                Action::Swap { .. } | Action::ForceNewCluster { .. }
+            )
+        });
         Self {
             timeline: Timeline::new(history, plan.cluster.crash_model),
-            never_syncs: plan.cluster.flag_sets().any(|flags| flags.skips_fsync()),
+            never_syncs,
+            has_one_log: !never_syncs && !starts_over,
             plan,
             recordings,
             logs: Logs::default(),
@@ -195,6 +226,10 @@ impl<'a> Reader<'a> {
         let mut durability = None;
         let mut is_creating = false;
         let mut unsynced = Vec::new();
+        let mut names = Names::new(&replay.files());
+        let mut sync_order = SyncOrder::default();
+        let mut reliances = Vec::new();
+        let syncs = self.syncs(&recorded.member);
         for (call, operation) in recording::read(&recorded.operations())?.enumerate() {
             let operation = operation?;
             let at = operation.monotonic_ns.saturating_sub(self.origin);
@@ -232,12 +267,36 @@ impl<'a> Reader<'a> {
             let replayed = replay
                 .apply(&operation)
                 .with_context(|| format!("cannot replay {:?}", operation.call))?;
+            let index = process.operations.len();
+            let change = replayed.is_some().then(|| Change {
+                operation: index,
+                number: replay.last_change(),
+            });
+            let relied = sync_order.follow(&operation, change);
             let Some(replayed) = replayed else {
                 continue;
             };
-            let mut crashes = replay.crashes(process.operations.len() as u64);
+            if syncs {
+                reliances.extend(relied.into_iter().map(|reliance| (index, reliance)));
+                self.timeline.renames += u64::from(replayed.verb == "rename");
+            }
+            if matches!(replayed.verb, "create" | "remove" | "rename" | "link") {
+                names = Names::new(&replay.files());
+            }
+            let mut crashes = replay.crashes(index as u64);
             let is_sync = crashes.contains(&Crash::PowerLoss);
+            let mut contents = None;
             if let Some(durability) = &mut durability {
+                let before = durability.written();
+                let database = &mut durability.database;
+                if database.follow(
+                    &operation.call,
+                    &replayed,
+                    replay,
+                    &mut self.timeline.commits,
+                ) {
+                    self.add_commit(database, index);
+                }
                 durability
                     .wal
                     .follow(replay, &replayed, at, &mut self.logs)?;
@@ -247,6 +306,12 @@ impl<'a> Reader<'a> {
                 if is_sync {
                     self.add_sync(&recorded.member, durability, replay, at);
                 }
+                // Only etcd's files can be decoded.
+                contents = durability.wal.written.progress.tail.map(|_| Transition {
+                    before,
+                    written: durability.written(),
+                    durable: durability.durable(),
+                });
             }
             let Replayed {
                 verb, path, file, ..
@@ -255,7 +320,7 @@ impl<'a> Reader<'a> {
             if self.plan.store.kind != StoreKind::Embedded && path.ends_with("member/snap/db") {
                 is_creating = verb == "create" || is_creating && !is_sync;
             }
-            let may_lose_power = self.syncs(&recorded.member) && !is_creating;
+            let may_lose_power = syncs && !is_creating;
             crashes.retain(|crash| may_lose_power || *crash == Crash::Kill);
             let (functions, callers) = self.functions_of(recorded, &operation.stack);
             let file_kind = path
@@ -269,24 +334,41 @@ impl<'a> Reader<'a> {
                 functions,
                 kind,
                 crashes,
+                shapes: Vec::new(),
                 is_sync,
                 call,
                 unsynced: Vec::new(),
             };
-            track_unsynced(
-                &mut unsynced,
-                replay,
-                &operation,
-                process.operations.len(),
-                file,
-            );
+            track_unsynced(&mut unsynced, replay, &operation, index, file);
             if may_lose_power {
                 operation.unsynced.clone_from(&unsynced);
             }
+            operation.shapes = (operation.crashes.iter())
+                .map(|crash| shape(*crash, &operation, &names, contents.as_ref()))
+                .collect();
             process.operations.push(operation);
         }
+        let index = self.timeline.processes.len();
         self.timeline.processes.push(process);
+        for (operation, reliance) in reliances {
+            add_breach(&mut self.timeline, index, operation, reliance);
+        }
         Ok(())
+    }
+
+    /// Adds the commit that an operation of the current process has made.
+    fn add_commit(&mut self, database: &MemberDatabase, operation: usize) {
+        let Some(commit) = database.written else {
+            return;
+        };
+        let process = self.timeline.processes.len();
+        let scope = if self.has_one_log { 0 } else { process };
+        let state = State {
+            process,
+            operation,
+            crash: Crash::Kill,
+        };
+        self.timeline.commits.add(scope, commit, state);
     }
 
     /// The files that a process finds count as durable for its acknowledgements. Restarts show whether they were.
@@ -297,6 +379,7 @@ impl<'a> Reader<'a> {
         member.durable_change.set(at, at);
         Ok(Durability {
             wal,
+            database: MemberDatabase::start(replay, &mut self.timeline.commits),
             unsynced: Vec::new(),
             connections: HashMap::new(),
         })
@@ -306,6 +389,7 @@ impl<'a> Reader<'a> {
         let unsynced = replay.unsynced_changes();
         let member = self.timeline.members.entry(name.to_owned()).or_default();
         durability.wal.sync(&unsynced);
+        durability.database.sync(&unsynced);
         member.durable_index.set(at, durability.wal.durable.last);
         let synced = durability
             .unsynced

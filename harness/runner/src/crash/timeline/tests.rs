@@ -16,6 +16,7 @@ pub(in crate::crash) fn timeline(voters: u32, verbs: &[&'static str]) -> Timelin
         } else {
             Crash::Kill
         }],
+        shapes: vec![Shape(fnv1a(verb.as_bytes()))],
         is_sync: verb == "sync",
         call: 0,
         unsynced: Vec::new(),

@@ -1,0 +1,305 @@
+//! Generates `recovery` and its variants, in which every event that a recovery depends on happens once.
+//!
+//! Sampling finds a mistake in recovery only if the event, the crash and the check happen to meet. These scenarios leave
+//! nothing to chance. A member is away four times, and meanwhile each [kind of state](states) is set, changed and cleared. It
+//! returns by a snapshot or by the log. All members are then compared, and the member is used as a gateway, as a replica
+//! and as the leader. The whole run is recorded, so its commits, syncs and crash states are checked too.
+//!
+//! Members commit their databases only when they must, which exposes a missing commit. One member commits after every
+//! write, which exposes a change that is split over two commits.
+//!
+//! A scenario consists of [parts](Part), so that a store or a machine which lacks something still gets the rest.
+
+mod script;
+mod states;
+
+use std::fmt;
+use std::sync::LazyLock;
+
+use self::script::Script;
+use self::states::{STATES, StateKind};
+use crate::{Error, Scenario};
+
+/// The scenario that the `smoke` suite has.
+pub const NAME: &str = "recovery";
+
+const LAZY_COMMITS: &str = "--backend-batch-interval=1h";
+const EAGER_COMMITS: &str = "--backend-batch-limit=1";
+
+/// Makes a leader send a snapshot to a member that is a few entries behind its last one.
+pub const CATCH_UP_FLAG: &str = "--snapshot-catchup-entries=5";
+
+const ABOUT: &str = "Each kind of state is set, changed and cleared while a member is away. Members are then compared, and \
+    that member serves requests that depend on what it has recovered. Every file operation is recorded: commits at the same \
+    index must be equal, no sync may be missing, and members must restart from the first and the last crash state of each \
+    shape. See docs/crash-states.md.";
+
+/// One of the scenarios.
+#[derive(Debug)]
+pub struct Recovery {
+    name: &'static str,
+    title: &'static str,
+    has_peers: bool,
+    commits_eagerly: bool,
+    /// Whether it has the events that take long.
+    is_extended: bool,
+    /// The most crash states that are restarted.
+    crash_states: u32,
+}
+
+const DEFAULT: Recovery = Recovery {
+    name: NAME,
+    title: "Every kind of state changes while a member is away",
+    has_peers: true,
+    commits_eagerly: false,
+    is_extended: false,
+    crash_states: 1000,
+};
+
+static VARIANTS: [Recovery; 4] = [
+    DEFAULT,
+    Recovery {
+        name: "recovery-eager",
+        title: "Every kind of state changes, with frequent commits and snapshots",
+        commits_eagerly: true,
+        ..DEFAULT
+    },
+    Recovery {
+        name: "recovery-alone",
+        title: "Every kind of state changes between the restarts of an only member",
+        has_peers: false,
+        crash_states: 300,
+        ..DEFAULT
+    },
+    Recovery {
+        name: "recovery-extended",
+        title: "Every kind of state changes, with TLS, expiry, downgrades, interrupted snapshots and two crashes",
+        is_extended: true,
+        ..DEFAULT
+    },
+];
+
+/// Something that a scenario can do without.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Part {
+    /// Without this, an only member restarts after each round of changes.
+    Peers,
+    /// Without this, a member that is away is killed instead.
+    Partitions,
+    LeaderTransfers,
+    Auth,
+    Tls,
+    Watches,
+    Defragmentation,
+    /// The recording, with the sizes and intervals that make a short run have all events.
+    Recording,
+    Flag(&'static str),
+    /// The member that was away is known to need a snapshot.
+    Snapshots,
+    /// The row of the table of states with this name.
+    State(&'static str),
+}
+
+impl Part {
+    /// The part without which this one has no steps.
+    pub fn needs(self) -> Option<Self> {
+        match self {
+            Self::Partitions | Self::LeaderTransfers | Self::Snapshots => Some(Self::Peers),
+            Self::State(name) => find_state(name)?.needs,
+            _ => None,
+        }
+    }
+}
+
+fn find_state(name: &str) -> Option<&'static StateKind> {
+    STATES.iter().find(|state| state.name == name)
+}
+
+impl fmt::Display for Part {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Peers => "a cluster of several members",
+            Self::Partitions => "partitions",
+            Self::LeaderTransfers => "the recovered member as the leader",
+            Self::Auth => "auth",
+            Self::Tls => "TLS",
+            Self::Watches => "watches",
+            Self::Defragmentation => "defragmentation",
+            Self::Recording => "crash states, commits and syncs",
+            Self::Flag(flag) => return write!(f, "the flag {flag}"),
+            Self::Snapshots => "catching up by a snapshot",
+            Self::State(name) => name,
+        })
+    }
+}
+
+impl Recovery {
+    /// The generator of a built-in scenario. `None` for an edited copy.
+    pub fn of(scenario: &Scenario) -> Option<&'static Self> {
+        let mut variants = VARIANTS.iter().zip(files());
+        let (variant, _) = variants.find(|(_, (_, text))| *text == scenario.text)?;
+        Some(variant)
+    }
+
+    /// All parts of the scenario. A part can depend only on earlier ones.
+    pub fn parts(&self) -> Vec<Part> {
+        let commits = if self.commits_eagerly {
+            EAGER_COMMITS
+        } else {
+            LAZY_COMMITS
+        };
+        let mut parts = vec![
+            Part::Recording,
+            Part::Auth,
+            Part::Watches,
+            Part::Defragmentation,
+            Part::Flag(commits),
+            Part::Flag("--compaction-batch-limit=8"),
+        ];
+        if self.has_peers {
+            parts.extend([
+                Part::Peers,
+                Part::Partitions,
+                Part::LeaderTransfers,
+                Part::Flag("--pre-vote=true"),
+                Part::Flag(CATCH_UP_FLAG),
+                Part::Snapshots,
+            ]);
+        }
+        if self.is_extended {
+            parts.push(Part::Tls);
+        }
+        for state in STATES {
+            let is_possible = state.needs.is_none_or(|needed| parts.contains(&needed));
+            if is_possible && (self.is_extended || !state.is_extended) {
+                parts.push(Part::State(state.name));
+            }
+        }
+        parts
+    }
+
+    /// The scenario with only these parts.
+    pub fn scenario_with(&self, parts: &[Part]) -> Result<Scenario, Error> {
+        Scenario::built_in(&self.file(), &self.text(parts))
+    }
+
+    fn file(&self) -> String {
+        format!("generated/{}.toml", self.name)
+    }
+
+    /// Since 3.6, etcd takes a snapshot in memory every 100 entries. Unless commits are eager, those alternate with
+    /// snapshots on disk.
+    fn snapshot_count(&self) -> u32 {
+        if self.commits_eagerly { 20 } else { 140 }
+    }
+
+    fn text(&self, parts: &[Part]) -> String {
+        let Self { name, title, .. } = self;
+        let steps = Script::new(self, parts).write();
+        let mut text = format!(
+            "name = \"{name}\"\ntitle = \"{title}\"\nabout = \"{ABOUT}\"\n\nstep = [\n{steps}]\n\n"
+        );
+        text += &self.cluster_table(parts);
+        let profile = if parts.contains(&Part::Auth) {
+            text += "\n[auth.users]\nalice = [\"k/\"]\n";
+            "auth"
+        } else {
+            "writes"
+        };
+        text += &format!(
+            r#"
+[traffic]
+profile = "{profile}"
+time = "100 ms"
+request_timeout = "10 s"
+clients = 1
+rate = 10
+value_bytes = 700
+weights.watch = 0
+weights.compact = 0
+"#
+        );
+        if parts.contains(&Part::Watches) {
+            text += "\n[[traffic.watchers]]\nstart = \"now\"\nof = \"all\"\n";
+        }
+        text
+    }
+
+    fn cluster_table(&self, parts: &[Part]) -> String {
+        let has = |part| parts.contains(&part);
+        let mut flags = Vec::new();
+        for part in parts {
+            let flag = match part {
+                Part::Flag(flag) => Some(*flag),
+                Part::Recording => Some("--max-wals=1"),
+                Part::State(name) => find_state(name).and_then(|state| state.flag),
+                _ => None,
+            };
+            flags.extend(flag.filter(|flag| !flags.contains(flag)));
+        }
+        let mut table = format!(
+            r#"[cluster]
+members = {}
+heartbeat = "100 ms"
+election = "1 s"
+peer_proxies = {}
+tls = {}
+snapshot_count = {}
+flags = {flags:?}
+env = ["GOMAXPROCS=8", "GOGC=off", "ETCD_VERIFY="]
+"#,
+            if has(Part::Peers) { 3 } else { 1 },
+            has(Part::Peers) && has(Part::Partitions),
+            has(Part::Tls),
+            self.snapshot_count(),
+        );
+        if has(Part::Recording) {
+            let states = self.crash_states;
+            table += &format!("crash_states = {states}\nbrief_holds = true\nshrink = true\n");
+        }
+        if has(Part::Peers) && has(Part::Flag(LAZY_COMMITS)) {
+            table += &format!("\n[[cluster.member]]\nname = \"m2\"\nflags = [{EAGER_COMMITS:?}]\n");
+        }
+        table
+    }
+}
+
+/// The name and text of each scenario's file.
+pub(crate) fn files() -> impl Iterator<Item = (&'static str, &'static str)> {
+    static FILES: LazyLock<Vec<(String, String)>> = LazyLock::new(|| {
+        let file = |variant: &Recovery| (variant.file(), variant.text(&variant.parts()));
+        VARIANTS.iter().map(file).collect()
+    });
+    FILES
+        .iter()
+        .map(|(file, text)| (file.as_str(), text.as_str()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_parts_can_be_added_one_by_one_and_each_can_be_left_out() {
+        let variant = &VARIANTS[3];
+        let parts = variant.parts();
+        for (index, part) in parts.iter().enumerate() {
+            let mut others = parts.clone();
+            others.remove(index);
+            for subset in [&parts[..index], &others] {
+                if let Err(error) = variant.scenario_with(subset) {
+                    panic!("without {part}: {error}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn only_the_built_in_text_is_generated_again() {
+        let mut scenario = crate::find(NAME).unwrap();
+        assert_eq!(Recovery::of(&scenario).unwrap().name, NAME);
+        scenario.text += "\n# edited";
+        assert!(Recovery::of(&scenario).is_none());
+    }
+}
