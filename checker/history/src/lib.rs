@@ -139,7 +139,7 @@ pub const SCHEMA_MAJOR: u32 = 1;
 /// * 1.16: the effects `closed_old_database`, `deleted_received_snapshot`, `saved_older_snapshot` and `skips_fsync`,
 ///   `stored_revisions` with `checksums` for every member if one was removed, and `failure`, `changed_release` and a
 ///   crash's `in_power_cycle` in the story's `guarantees`.
-/// * 1.17: comparisons of whole members during a run, and shapes, wrong commits and missing syncs in the record of crash
+/// * 1.17: the purpose `comparison`, and shapes, wrong commits and missing syncs in the record of crash
 ///   states. A crash's lines are separated from the log lines that interrupted them. `exhausted` has the `pid` 0 if
 ///   another store responded at a member's address.
 ///

@@ -38,6 +38,7 @@ enum Need {
     HashKv,
     /// No restore or forced new cluster has replaced the cluster.
     OneCluster,
+    NotHunt,
 }
 
 /// Defines [`OptionalRule`]. A row is a variant, its guarantee, its description and its needs.
@@ -65,7 +66,7 @@ optional_rules! {
     FinalHashes Converges "equal hashes" [HashKv];
     FinalCompactions Converges "equal compact revisions" [HashKv, RecordedCompactions];
     SameIndex Converges "equal state at the same index during the run"
-        [OwnCluster, Area(A::Status), Area(A::Headers), ConsecutiveRevisions];
+        [OwnCluster, Area(A::Status), Area(A::Headers), ConsecutiveRevisions, NotHunt];
     WatchCompactions Watch "cancellations and missing previous values after a compaction" [RecordedCompactions];
     WatchCreation Watch "creation responses" [RecordedWatchProtocol];
     WatchMessages Watch "form of messages, and causes of cancellations" [RecordedWatchProtocol, Area(A::Watches)];
@@ -148,7 +149,8 @@ impl Need {
             | Self::WholeKeyValues
             | Self::RecordedWatchProtocol
             | Self::HashKv
-            | Self::OneCluster => false,
+            | Self::OneCluster
+            | Self::NotHunt => false,
         }
     }
 
@@ -201,6 +203,7 @@ impl Need {
                 "the history does not record them",
             ),
             Self::HashKv => (!about.no_hashes, "the store has no HashKV"),
+            Self::NotHunt => (!store.is_hunt, "a hunt compares the members itself"),
             Self::OneCluster => (
                 run.replacements().is_empty(),
                 "the cluster was rebuilt from data that may lack the end of its WAL",

@@ -124,6 +124,11 @@ pub(crate) fn has_snapshot_files(run: &Run<'_>) -> bool {
     run.format_minor() >= Some(16)
 }
 
+/// Whether the harness compared the members after each received snapshot.
+pub(crate) fn compares_after_snapshots(run: &Run<'_>) -> bool {
+    run.format_minor() >= Some(17)
+}
+
 /// The effects that only the steps show before format 1.12. `recorded` are the run's records of effects.
 pub(crate) fn effects(run: &Run<'_>, recorded: &[Effect]) -> Vec<Effect> {
     let mut effects = Vec::new();

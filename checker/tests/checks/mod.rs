@@ -30,6 +30,7 @@ mod refused_has_no_effect;
 mod removed;
 mod request_kinds;
 mod revocations;
+mod same_index;
 mod segmented;
 mod serializable;
 mod swaps;

@@ -17,7 +17,7 @@ use super::own_doing::blame_no_fsync;
 use super::proof::user_of;
 use super::requests::SHORT;
 use super::sentence::{changed, has_corrupt_alarm, leading};
-use super::violation::{Violation, is_different_data};
+use super::violation::{Violation, is_different_data, precedes_final_reads};
 use super::{Bug, Proof, Story, event, is_word_at};
 use crate::focus;
 use crate::recorded::Recorded;
@@ -132,6 +132,7 @@ fn details(recorded: &Recorded<'_>, violation: &Violation<'_>) -> Vec<String> {
     let Violation { check, finding, .. } = violation;
     let mut sentences = Vec::new();
     match check.guarantee {
+        Guarantee::Converges if precedes_final_reads(recorded, finding) => {}
         Guarantee::Converges if violation.odd == finding.odd => {
             sentences.extend(describe_revisions(finding))
         }

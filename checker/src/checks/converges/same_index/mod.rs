@@ -14,11 +14,8 @@ use self::conflicts::Conflict;
 use self::samples::{Part, Sample};
 use crate::checks::findings::{Findings, Rule};
 use crate::history::{EffectKind, ObservationRecord, Purpose, Response};
-use crate::run::{OptionalRule, Run};
+use crate::run::{OptionalRule, Run, released};
 use crate::verdict::{FindingKind, Gap};
-
-/// The first minor version of the run directory in which members are compared after a snapshot.
-const SNAPSHOTS_COMPARED_SINCE: u32 = 17;
 
 /// The parts that `converges` compares. A different revision precedes the different hash that follows from it.
 const PARTS: [Part; 6] = [
@@ -32,7 +29,7 @@ const PARTS: [Part; 6] = [
 
 /// Compares all but the member lists. Call it after the final comparison, whose findings it does not repeat.
 pub(super) fn compare(run: &Run<'_>, findings: &mut Findings) {
-    if !applies(run) {
+    if !run.applies(OptionalRule::SameIndex) {
         return;
     }
     let logs = samples::by_log(run);
@@ -52,16 +49,12 @@ pub(super) fn compare(run: &Run<'_>, findings: &mut Findings) {
 
 /// Compares the member lists, for the `membership` check.
 pub(in crate::checks) fn compare_member_lists(run: &Run<'_>, findings: &mut Findings) {
-    if applies(run) && run.asked_for(Purpose::Comparison).next().is_some() {
+    let has_comparisons = run.asked_for(Purpose::Comparison).next().is_some();
+    if has_comparisons && run.applies(OptionalRule::SameIndex) {
         for samples in samples::by_log(run) {
             report(run, &samples, Part::Members, findings);
         }
     }
-}
-
-/// A hunt compares members itself, and does not record all requests.
-fn applies(run: &Run<'_>) -> bool {
-    run.applies(OptionalRule::SameIndex) && !run.conformance.is_hunt
 }
 
 fn report(run: &Run<'_>, samples: &[Sample<'_>], part: Part, findings: &mut Findings) {
@@ -149,7 +142,7 @@ fn count_comparisons(run: &Run<'_>, compared: &[&Sample<'_>], findings: &mut Fin
                 _ if is_learner && part != Part::Alarms => {
                     (Gap::NotExposed, "learners serve only Status")
                 }
-                Part::Auth if !is_requested => (Gap::NotExposed, "AuthStatus was not available"),
+                Part::Auth if !is_requested => (Gap::NotExposed, "AuthStatus could not be sent"),
                 Part::Hash if !is_requested => (Gap::NotExposed, "HashKV was not requested"),
                 Part::Hash if !run.about.flips.is_empty() => {
                     (Gap::Ambiguous, "the plan flips bits")
@@ -163,7 +156,7 @@ fn count_comparisons(run: &Run<'_>, compared: &[&Sample<'_>], findings: &mut Fin
 
 /// Counts the snapshots that a member replaced by another one before its hash was compared.
 fn count_uncompared_snapshots(run: &Run<'_>, compared: &[&Sample<'_>], findings: &mut Findings) {
-    if run.format_minor() < Some(SNAPSHOTS_COMPARED_SINCE) {
+    if !released::compares_after_snapshots(run) {
         return;
     }
     let mut installations: BTreeMap<&str, BTreeSet<u64>> = BTreeMap::new();

@@ -106,6 +106,9 @@ fn name_value(run: &Run<'_>, value: &Value<'_>, other: &Value<'_>) -> String {
         (Value::Set(own), _) => {
             let is_missing = |element: &&Element<'_>| !matches!(other, Value::Set(other) if other.contains(element));
             let missing: Vec<_> = own.iter().filter(is_missing).collect();
+            if missing.is_empty() {
+                return String::new();
+            }
             let named = missing.iter().take(NAMED_MAX);
             let mut names: Vec<_> = named.map(|element| name_element(run, element)).collect();
             if missing.len() > NAMED_MAX {

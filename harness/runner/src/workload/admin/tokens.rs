@@ -15,28 +15,60 @@ impl Admin {
         member: &str,
         user: &str,
     ) -> anyhow::Result<Outcome> {
-        let log_in = || Request::Authenticate {
-            user: user.to_owned(),
-            password: Credentials::of(user).password_name(),
-        };
-        let purpose = Purpose::Watchdog;
         let outcome = self
-            .send(session, purpose, round, member, None, log_in())
+            .send(
+                session,
+                Purpose::Watchdog,
+                round,
+                member,
+                None,
+                log_in(user),
+            )
             .await?;
         if !matches!(&outcome, Outcome::Error { code, message, .. } if is_learner(*code, message)) {
             return Ok(outcome);
         }
-        for voter in self.cluster.serving().await {
+        let elsewhere = self.log_in_elsewhere(session, round, member, user).await?;
+        Ok(elsewhere.unwrap_or(outcome))
+    }
+
+    /// Gives root's session with `member` a token from another voter, and returns whether one issued it.
+    pub(crate) async fn borrow_token(&self, member: &str) -> anyhow::Result<bool> {
+        let session = self.session(member, "root").await?;
+        let mut session = session.lock().await;
+        let login = self.log_in_elsewhere(&mut session, 0, member, "root");
+        Ok(login.await?.is_some())
+    }
+
+    /// Copies the token of the first voter other than `member` that accepts a login, and returns that response.
+    async fn log_in_elsewhere(
+        &self,
+        session: &mut Session,
+        round: u32,
+        member: &str,
+        user: &str,
+    ) -> anyhow::Result<Option<Outcome>> {
+        let mut voters = self.cluster.serving().await;
+        voters.retain(|voter| voter != member);
+        for voter in voters {
             let mut voter_session = Session::new(&self.cluster.endpoint(&voter).await?)?;
-            let voter_outcome = self
-                .send(&mut voter_session, purpose, round, &voter, None, log_in())
+            let purpose = Purpose::Watchdog;
+            let outcome = self
+                .send(
+                    &mut voter_session,
+                    purpose,
+                    round,
+                    &voter,
+                    None,
+                    log_in(user),
+                )
                 .await?;
-            if voter_outcome.response().is_some() {
+            if outcome.response().is_some() {
                 session.copy_token_from(&voter_session);
-                return Ok(voter_outcome);
+                return Ok(Some(outcome));
             }
         }
-        Ok(outcome)
+        Ok(None)
     }
 
     /// Reads through a member as root, so that root has a token for it. Returns whether the read succeeded.
@@ -71,4 +103,11 @@ fn probe() -> Request {
         key: Bytes::from("gauntlet/token"),
         ..Default::default()
     })
+}
+
+fn log_in(user: &str) -> Request {
+    Request::Authenticate {
+        user: user.to_owned(),
+        password: Credentials::of(user).password_name(),
+    }
 }

@@ -46,6 +46,7 @@ pub(crate) async fn at_step(
     targets: &[String],
     limit: Duration,
 ) -> anyhow::Result<String> {
+    let admin = &with_own_tokens(admin);
     let comparison = Comparison::begin(admin, targets, Occasion::Step).await;
     ensure!(
         !comparison.members.is_empty(),
@@ -73,11 +74,21 @@ pub(crate) async fn at_end(admin: &Admin) {
     if members.len() < 2 || cluster.options().store.kind == StoreKind::Command {
         return;
     }
+    let admin = &with_own_tokens(admin);
     let comparison = Comparison::begin(admin, &members, Occasion::End).await;
     if !admin.has_failed_liveness() {
         comparison.wait_until_caught_up(SHORT_LIMIT).await;
     }
     comparison.read_at_rest().await;
+}
+
+/// A token that a comparison borrows must not hide from the liveness probes that a member's logins fail.
+fn with_own_tokens(admin: &Admin) -> Admin {
+    if admin.auth_is_on() {
+        admin.apart()
+    } else {
+        admin.clone()
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -160,14 +171,24 @@ impl<'a> Comparison<'a> {
             member,
             user: self.admin.auth_is_on().then_some("root"),
         };
-        let mut delivery = Delivery {
-            limit: (self.occasion != Occasion::Step).then_some(SHORT_LIMIT),
-            ..Delivery::default()
-        };
-        match Box::pin(self.admin.deliver(sender, request, &mut delivery)).await {
-            Ok(Outcome::Ok { response }) => Some(response),
-            _ => None,
+        for is_retry in [false, true] {
+            let mut delivery = Delivery {
+                limit: (self.occasion != Occasion::Step).then_some(SHORT_LIMIT),
+                ..Delivery::default()
+            };
+            let outcome = self.admin.deliver(sender, request.clone(), &mut delivery);
+            if let Outcome::Ok { response } = Box::pin(outcome).await.ok()? {
+                return Some(response);
+            }
+            // A member with a wrong auth revision retries a login forever, but accepts another member's token.
+            let can_retry = !is_retry
+                && delivery.has_failed_login
+                && Box::pin(self.admin.borrow_token(member)).await.ok()?;
+            if !can_retry {
+                break;
+            }
         }
+        None
     }
 
     /// Sends a request to several members at once, and returns the responses.
