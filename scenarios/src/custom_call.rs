@@ -66,6 +66,9 @@ pub struct CustomCall {
     /// Fields that the response must have.
     #[serde(default)]
     pub response: toml::Table,
+    /// Whether steps on other members go on if the result is not the expected one. From plan format 1.15 on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub probe: bool,
 }
 
 impl CustomCall {
@@ -74,6 +77,7 @@ impl CustomCall {
             method: f.optional("call")?,
             request: read_message(f, "request").unwrap_or_default(),
             response: read_message(f, "response").unwrap_or_default(),
+            probe: f.boolean("probe", false),
         })
     }
 

@@ -4,6 +4,20 @@ use serde::{Deserialize, Serialize};
 
 use super::{CrashWindow, FileOperation};
 
+/// Functions through which many different operations pass, without any trailing number.
+const GENERAL_FUNCTIONS: [&str; 10] = [
+    "Commit",
+    "End",
+    "ForceCommit",
+    "Sync",
+    "Unlock",
+    "deferwrap",
+    "func",
+    "run",
+    "start",
+    "sync",
+];
+
 /// The least that a crash must lose to leave a bad state.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -50,6 +64,23 @@ impl FileOperation {
             pattern += &part[name.len()..];
         }
         pattern
+    }
+
+    /// The innermost function that says why the operation was made.
+    pub fn caller(&self) -> Option<&str> {
+        self.functions.iter().map(String::as_str).find(|function| {
+            let name = function.rsplit('.').next().unwrap_or_default();
+            let stem = name.trim_end_matches(|letter: char| letter.is_ascii_digit());
+            !stem.is_empty() && !GENERAL_FUNCTIONS.contains(&stem)
+        })
+    }
+
+    /// The words followed by the [caller](Self::caller), if there is one.
+    pub fn with_caller(&self, words: &str) -> String {
+        match self.caller() {
+            Some(function) => format!("{words} in {function}"),
+            None => words.to_owned(),
+        }
     }
 
     /// Names the change in the same way in all runs and builds, such as "the rename to member/wal/*.wal".

@@ -12,20 +12,6 @@ use checker::verdict::FindingKind;
 pub use self::commands::kept_state_commands;
 use crate::grouped;
 
-/// Functions through which many different operations pass, without any trailing number.
-const GENERAL_FUNCTIONS: [&str; 10] = [
-    "Commit",
-    "End",
-    "ForceCommit",
-    "Sync",
-    "Unlock",
-    "deferwrap",
-    "func",
-    "run",
-    "start",
-    "sync",
-];
-
 /// Says how many states were restarted.
 pub(crate) fn summary(record: &CrashStates) -> String {
     let share = match (record.restarted, record.states) {
@@ -66,15 +52,9 @@ fn file(operation: &FileOperation) -> String {
     .into()
 }
 
+/// The caller's name without its package and type.
 fn caller(operation: &FileOperation) -> Option<&str> {
-    let mut names = operation
-        .functions
-        .iter()
-        .filter_map(|function| function.rsplit('.').next());
-    names.find(|name| {
-        let stem = name.trim_end_matches(|letter: char| letter.is_ascii_digit());
-        !stem.is_empty() && !GENERAL_FUNCTIONS.contains(&stem)
-    })
+    operation.caller()?.rsplit('.').next()
 }
 
 /// Names an operation: "the commit in defrag", or "a write to a WAL file" if it has no telling caller.
@@ -141,14 +121,21 @@ pub(crate) fn span(window: &CrashWindow) -> String {
 pub(crate) fn about(window: &CrashWindow) -> String {
     let text = &window.problem.text;
     printable(&match FindingKind::from_name(&window.problem.kind) {
-        Some(FindingKind::MissingSync) => text.clone(),
-        Some(FindingKind::WrongCommit) => format!("{text} That is {}.", event(&window.first)),
+        Some(FindingKind::MissingSync | FindingKind::WrongCommit) => text.clone(),
         // The rows say more than what the restarted member served.
         Some(FindingKind::WrongRecovery) if !window.wrong_rows.is_empty() => {
             format!("{} {}", window.wrong_rows, when_harmful(window))
         }
         _ => format!("{text} {}", when_harmful(window)),
     })
+}
+
+/// The rows that a member first committed wrongly.
+pub(crate) fn first_wrong_rows(record: &CrashStates, members: &[String]) -> Option<String> {
+    let own = (record.windows.iter())
+        .filter(|window| members.contains(&window.member) && !window.wrong_rows.is_empty());
+    let first = own.min_by_key(|window| window.crashed_at())?;
+    Some(printable(&first.wrong_rows))
 }
 
 fn when_harmful(window: &CrashWindow) -> String {

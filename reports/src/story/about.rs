@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use checker::history::EffectKind;
 use checker::history::words::{and, count, printable, range, verb};
 use checker::history::{self, AuthRequest, ProcessEvent};
-use checker::known::{Frequency, KnownBug, fixed};
+use checker::known::{KnownBug, fixed};
 use checker::run::released;
 use checker::verdict::{
     CheckReport, Exit, Finding, FindingKind, Guarantee, Judgement, Verdict, constant_words,
@@ -19,6 +19,7 @@ use super::requests::SHORT;
 use super::sentence::{changed, has_corrupt_alarm, leading};
 use super::violation::{Violation, is_different_data, precedes_final_reads};
 use super::{Bug, Proof, Story, event, is_word_at};
+use crate::crash_states::first_wrong_rows;
 use crate::focus;
 use crate::recorded::Recorded;
 use crate::{LogEntry, Report, capital, clip, clock};
@@ -46,6 +47,8 @@ pub(super) fn explain(
         if violation.check.guarantee != Guarantee::Live && has_corrupt_alarm(recorded) {
             sentences.push("etcd raised the CORRUPT alarm, so members reject requests.".into());
         }
+        let record = recorded.run.crash_states();
+        sentences.extend(record.and_then(|record| first_wrong_rows(record, &violation.members)));
         sentences.extend(refused_start(recorded, violation));
         sentences.extend(locate(recorded, violation, story));
         sentences.extend(details(recorded, violation));
@@ -448,30 +451,7 @@ fn matching_fixed_bugs(report: &Report<'_>, judgement: &Judgement) -> Vec<Bug> {
     if judgement.new == 0 || finding.issue.is_some() || report.plan.planted.is_some() {
         return Vec::new();
     }
-    let listed = bugs::of(report.plan);
-    let candidates: Vec<_> = bugs::record()
-        .iter()
-        .filter(|bug| listed.iter().all(|(other, _)| other.id != bug.id))
-        .filter_map(|bug| {
-            let state = bug.fix_in(report.plan.tested_store())?.to_string();
-            let mut bug = bug.clone();
-            // Such a defect belongs to the release's own bug.
-            bug.defect.take_if(|defect| {
-                let mut others = listed.iter().filter_map(|(other, _)| other.defect.as_ref());
-                others.any(|other| other.symptom == defect.symptom)
-            });
-            Some(KnownBug {
-                name: bug.name(),
-                shows: bug.signatures(),
-                title: bug.title,
-                state,
-                breaks: bug.breaks,
-                here: Frequency::Unknown,
-                marks: bug.marks,
-                loses_max: bug.loses_max,
-            })
-        })
-        .collect();
+    let candidates = bugs::fixed_in_store(report.plan);
     let describe = |matched: &KnownBug| Bug {
         fixed_in: Some(matched.state.clone()),
         ..bug(report, &matched.name)

@@ -23,7 +23,7 @@ use std::path::Path;
 use std::sync::OnceLock;
 
 use checker::history::DefectSymptom;
-use checker::known::{DiskSymptom, Signature};
+use checker::known::{DiskSymptom, Frequency, KnownBug, Signature};
 use checker::verdict::Guarantee;
 use semver::Version;
 use serde::Deserialize;
@@ -460,6 +460,35 @@ pub fn of(plan: &Plan) -> Vec<(&'static Bug, &'static Range)> {
         Some((bug, stores.find_map(|store| bug.range_in(store))?))
     };
     record().iter().filter_map(has).collect()
+}
+
+/// The bugs that the tested store should no longer have, as the checker takes them.
+#[doc(hidden)]
+pub fn fixed_in_store(plan: &Plan) -> Vec<KnownBug> {
+    let listed = of(plan);
+    record()
+        .iter()
+        .filter(|bug| listed.iter().all(|(other, _)| other.id != bug.id))
+        .filter_map(|bug| {
+            let state = bug.fix_in(plan.tested_store())?.to_string();
+            let mut bug = bug.clone();
+            // Such a defect belongs to the release's own bug.
+            bug.defect.take_if(|defect| {
+                let mut others = listed.iter().filter_map(|(other, _)| other.defect.as_ref());
+                others.any(|other| other.symptom == defect.symptom)
+            });
+            Some(KnownBug {
+                name: bug.name(),
+                shows: bug.signatures(),
+                title: bug.title,
+                state,
+                breaks: bug.breaks,
+                here: Frequency::Unknown,
+                marks: bug.marks,
+                loses_max: bug.loses_max,
+            })
+        })
+        .collect()
 }
 
 /// The known bugs of one store, each with its range of affected releases. A custom build has the bugs of the version

@@ -26,8 +26,11 @@ pub const NAME: &str = "recovery";
 const LAZY_COMMITS: &str = "--backend-batch-interval=1h";
 const EAGER_COMMITS: &str = "--backend-batch-limit=1";
 
-/// Makes a leader send a snapshot to a member that is a few entries behind its last one.
-pub const CATCH_UP_FLAG: &str = "--snapshot-catchup-entries=5";
+/// The most crash states that are restarted. That is enough for the first and the last of each shape.
+const CRASH_STATES: u32 = 1_200;
+
+/// The same, for one member or without [`Part::SmallerSizes`], when there are far fewer shapes.
+const FEWER_CRASH_STATES: u32 = 400;
 
 const ABOUT: &str = "Each kind of state is set, changed and cleared while a member is away. Members are then compared, and \
     that member serves requests that depend on what it has recovered. Every file operation is recorded: commits at the same \
@@ -43,8 +46,6 @@ pub struct Recovery {
     commits_eagerly: bool,
     /// Whether it has the events that take long.
     is_extended: bool,
-    /// The most crash states that are restarted.
-    crash_states: u32,
 }
 
 const DEFAULT: Recovery = Recovery {
@@ -53,7 +54,6 @@ const DEFAULT: Recovery = Recovery {
     has_peers: true,
     commits_eagerly: false,
     is_extended: false,
-    crash_states: 1000,
 };
 
 static VARIANTS: [Recovery; 4] = [
@@ -68,7 +68,6 @@ static VARIANTS: [Recovery; 4] = [
         name: "recovery-alone",
         title: "Every kind of state changes between the restarts of an only member",
         has_peers: false,
-        crash_states: 300,
         ..DEFAULT
     },
     Recovery {
@@ -92,11 +91,10 @@ pub enum Part {
     Tls,
     Watches,
     Defragmentation,
-    /// The recording, with the sizes and intervals that make a short run have all events.
     Recording,
+    /// The sizes and intervals with which a short run has WAL rollovers, purges and snapshots.
+    SmallerSizes,
     Flag(&'static str),
-    /// The member that was away is known to need a snapshot.
-    Snapshots,
     /// The row of the table of states with this name.
     State(&'static str),
 }
@@ -105,7 +103,7 @@ impl Part {
     /// The part without which this one has no steps.
     pub fn needs(self) -> Option<Self> {
         match self {
-            Self::Partitions | Self::LeaderTransfers | Self::Snapshots => Some(Self::Peers),
+            Self::Partitions | Self::LeaderTransfers => Some(Self::Peers),
             Self::State(name) => find_state(name)?.needs,
             _ => None,
         }
@@ -128,7 +126,7 @@ impl fmt::Display for Part {
             Self::Defragmentation => "defragmentation",
             Self::Recording => "crash states, commits and syncs",
             Self::Flag(flag) => return write!(f, "the flag {flag}"),
-            Self::Snapshots => "catching up by a snapshot",
+            Self::SmallerSizes => "WAL rollovers and purges",
             Self::State(name) => name,
         })
     }
@@ -151,6 +149,7 @@ impl Recovery {
         };
         let mut parts = vec![
             Part::Recording,
+            Part::SmallerSizes,
             Part::Auth,
             Part::Watches,
             Part::Defragmentation,
@@ -163,8 +162,6 @@ impl Recovery {
                 Part::Partitions,
                 Part::LeaderTransfers,
                 Part::Flag("--pre-vote=true"),
-                Part::Flag(CATCH_UP_FLAG),
-                Part::Snapshots,
             ]);
         }
         if self.is_extended {
@@ -232,7 +229,7 @@ weights.compact = 0
         for part in parts {
             let flag = match part {
                 Part::Flag(flag) => Some(*flag),
-                Part::Recording => Some("--max-wals=1"),
+                Part::SmallerSizes => Some("--max-wals=1"),
                 Part::State(name) => find_state(name).and_then(|state| state.flag),
                 _ => None,
             };
@@ -246,6 +243,7 @@ election = "1 s"
 peer_proxies = {}
 tls = {}
 snapshot_count = {}
+shrink = {}
 flags = {flags:?}
 env = ["GOMAXPROCS=8", "GOGC=off", "ETCD_VERIFY="]
 "#,
@@ -253,10 +251,15 @@ env = ["GOMAXPROCS=8", "GOGC=off", "ETCD_VERIFY="]
             has(Part::Peers) && has(Part::Partitions),
             has(Part::Tls),
             self.snapshot_count(),
+            has(Part::SmallerSizes),
         );
         if has(Part::Recording) {
-            let states = self.crash_states;
-            table += &format!("crash_states = {states}\nbrief_holds = true\nshrink = true\n");
+            let states = if has(Part::Peers) && has(Part::SmallerSizes) {
+                CRASH_STATES
+            } else {
+                FEWER_CRASH_STATES
+            };
+            table += &format!("crash_states = {states}\nbrief_holds = true\n");
         }
         if has(Part::Peers) && has(Part::Flag(LAZY_COMMITS)) {
             table += &format!("\n[[cluster.member]]\nname = \"m2\"\nflags = [{EAGER_COMMITS:?}]\n");

@@ -152,16 +152,21 @@ impl<'a> Script<'a> {
         if self.has(Part::Peers) {
             self.bring_back(absence);
             self.compare();
-            // What it has saved of the changes shows only after a restart.
-            if self.variant.is_extended || index == 1 {
-                self.crash_others();
+            // What the others have saved of the changes shows only after a restart.
+            if self.variant.is_extended {
+                self.crash_both_others();
+                self.compare();
+            } else if index == 1 {
+                self.step(r#"do = "kill", target = "m2""#);
+                self.step(r#"do = "restart", target = "m2""#);
+                self.compare();
             }
         } else {
             self.step(r#"do = "power_cycle""#);
         }
         let member = self.member_or_leader(ABSENT);
         for state in self.brief(index, Phase::Set) {
-            self.steps(state.probe, 0, member);
+            self.probe_steps(state.probe, 0, member);
             self.steps(state.clear, 0, LEADER);
         }
         self.probe(index, member);
@@ -191,13 +196,12 @@ impl<'a> Script<'a> {
 
     /// Clients send requests only while a member catches up.
     fn bring_back(&mut self, absence: Absence) {
-        let is_by_snapshot = absence.is_long && self.has(Part::Snapshots);
-        if is_by_snapshot {
-            let event = format!(r#"{{ needs_snapshot = "{ABSENT}", within = "40 s" }}"#);
-            self.step(&format!(r#"do = "sleep", when = {event}"#));
+        if absence.is_long {
+            self.discard_missed_entries();
         }
         if absence.is_down {
-            if is_by_snapshot && self.variant.is_extended && self.has_partitions() {
+            let can_interrupt = self.has(Part::SmallerSizes) && self.has_partitions();
+            if absence.is_long && self.variant.is_extended && can_interrupt {
                 self.interrupt_transfer();
             }
             self.step(&format!(r#"do = "restart", target = "{ABSENT}""#));
@@ -207,6 +211,18 @@ impl<'a> Script<'a> {
         self.step(r#"do = "clients_resume""#);
         self.wait_caught_up(ABSENT);
         self.step(r#"do = "clients_pause""#);
+    }
+
+    /// Makes sure that the absent member needs a snapshot. With its usual sizes, a running member keeps thousands of entries,
+    /// but a restarted one has only those after its last snapshot.
+    fn discard_missed_entries(&mut self) {
+        if self.has(Part::SmallerSizes) {
+            let event = format!(r#"{{ needs_snapshot = "{ABSENT}", within = "40 s" }}"#);
+            self.step(&format!(r#"do = "sleep", when = {event}"#));
+        } else {
+            self.crash_both_others();
+            self.move_leader(LEADER);
+        }
     }
 
     /// Kills the absent member while it receives its snapshot.
@@ -219,17 +235,14 @@ impl<'a> Script<'a> {
         self.steps(steps, 0, ABSENT);
     }
 
-    /// Restarts members that were never away: one, or in the extended scenario two at once.
-    fn crash_others(&mut self) {
-        self.step(r#"do = "kill", target = "m2""#);
-        if self.variant.is_extended {
-            let steps = r#"
-                do = "kill", target = "$via"
-                do = "restart", target = "$via", wait_ready = false"#;
-            self.steps(steps, 0, LEADER);
-        }
-        self.step(r#"do = "restart", target = "m2""#);
-        self.compare();
+    fn crash_both_others(&mut self) {
+        let steps = r#"
+            do = "kill", target = "m2"
+            do = "kill", target = "$via"
+            do = "restart", target = "$via", wait_ready = false
+            do = "restart", target = "m2""#;
+        self.steps(steps, 0, LEADER);
+        self.wait_caught_up(LEADER);
     }
 
     /// Uses a member as a gateway and a replica, and then as the leader.
@@ -237,11 +250,11 @@ impl<'a> Script<'a> {
         let mut states = self.scheduled_together();
         states.retain(|state| self.is_auth_on || state.needs != Some(Part::Auth));
         for state in &states {
-            self.steps(state.probe, absence + 2, member);
+            self.probe_steps(state.probe, absence + 2, member);
         }
         self.move_leader(member);
         for state in &states {
-            self.steps(state.leader_probe, absence + 2, member);
+            self.probe_steps(state.leader_probe, absence + 2, member);
         }
         self.move_leader(LEADER);
     }
@@ -291,6 +304,12 @@ impl<'a> Script<'a> {
         self.step(&format!(
             r#"do = "puts", count = {count}, prefix = "k/fill/", via = "{LEADER}""#
         ));
+    }
+
+    /// A member that a known bug has damaged fails its probes, and the rest of the scenario must still run.
+    fn probe_steps(&mut self, lines: &str, instance: usize, member: &str) {
+        let probes = lines.replace(r#"do = "request","#, r#"do = "request", probe = true,"#);
+        self.steps(&probes, instance, member);
     }
 
     /// Adds steps of the table of states, and fills in their placeholders.

@@ -75,7 +75,7 @@ pub(super) const STATES: &[StateKind] = &[
             do = "puts", count = 10, prefix = "k/fill/", via = "$via"
             do = "compact", behind = 1, physical = true, via = "$via""#,
         leader_probe: r#"
-            do = "request", target = "$via", send = ["get_first_revision"], rejected = "compacted"
+            do = "request", target = "$via", call = "KV/Range", request = { key.text = "c", revision = 2 }, rejected = "compacted"
             do = "request", target = "$via", call = "KV/Put", request = { key.text = "c", value.text = "$value" }
             do = "request", target = "$via", call = "KV/DeleteRange", request = { key.text = "c" }
             do = "compact", physical = true, via = "$via""#,
@@ -251,7 +251,7 @@ pub(super) const STATES: &[StateKind] = &[
         clear: r#"
             do = "alarm_clear", target = "m1", via = "$via""#,
         probe: r#"
-            do = "request", target = "$via", send = ["put"], rejected = "space exceeded""#,
+            do = "request", target = "$via", call = "KV/Put", request = { key.text = "k/full", value.text = "$value" }, rejected = "space exceeded""#,
         ..DEFAULT
     },
     StateKind {
@@ -262,7 +262,7 @@ pub(super) const STATES: &[StateKind] = &[
         clear: r#"
             do = "request", target = "$via", call = "Maintenance/Alarm", request = { action = "DEACTIVATE", memberID = "$member1", alarm = "CORRUPT" }"#,
         probe: r#"
-            do = "request", target = "$via", send = ["put"], rejected = "corrupt cluster""#,
+            do = "request", target = "$via", call = "KV/Put", request = { key.text = "k/corrupt", value.text = "$value" }, rejected = "corrupt cluster""#,
         is_extended: true,
         ..DEFAULT
     },

@@ -14,6 +14,8 @@
 //! creation response does not name its request, so clients create a stream's watches one at a time, except on etcd and
 //! on the embedded store without a store file.
 
+use std::collections::BTreeSet;
+
 use api::errors::messages::{is_permission_denied, is_stale_token};
 
 use super::addressed::{BROADCAST_ID, describe};
@@ -38,11 +40,13 @@ pub(super) struct MessageRules {
 }
 
 impl MessageRules {
-    pub(super) fn of(run: &Run<'_>, earlier: &CarriedWatches) -> Self {
+    pub(super) fn of(run: &Run<'_>, earlier: &CarriedWatches, diverged: &BTreeSet<String>) -> Self {
         let enables_auth = |op: &Op<'_>| matches!(op.request, Request::Auth(AuthRequest::Enable));
         let is_unknown_txn = |op: &Op<'_>| {
-            !matches!(op.class, Class::Ok | Class::Definite)
-                && matches!(op.request, Request::Txn(_))
+            // A diverged member's response does not say which revision the others gave the transaction.
+            let is_certain =
+                matches!(op.class, Class::Ok | Class::Definite) && !diverged.contains(op.member);
+            !is_certain && matches!(op.request, Request::Txn(_))
         };
         let has_past = run.shares_cluster() || run.about.differences.initial_data;
         Self {

@@ -74,7 +74,7 @@ pub(super) fn check(
     let serving = WatchActivity::of(run, carried, &watches);
     let (mut events, mut bookmarks, mut active) = (0, 0, 0);
     let mut silent = 0;
-    let rules = MessageRules::of(run, carried);
+    let rules = MessageRules::of(run, carried, &diverged);
     let is_consistent = known_events.disputed.is_empty();
     let is_exact = is_consistent && run.applies(OptionalRule::WatchHeaders);
     let fills_batches = run.applies(OptionalRule::WatchBatches);

@@ -43,6 +43,16 @@ impl CrashRule {
     }
 }
 
+/// Whether the member had committed wrong rows by the end of a window.
+fn has_wrong_rows(run: &Run<'_>, window: &CrashWindow) -> bool {
+    let mut windows = run.crash_states().into_iter().flat_map(|all| &all.windows);
+    windows.any(|other| {
+        other.member == window.member
+            && !other.wrong_rows.is_empty()
+            && other.crashed_at() <= window.at()
+    })
+}
+
 /// The finding's own crash, if it meets the rule.
 pub(super) fn find(rule: CrashRule, run: &Run<'_>, finding: &Finding) -> Option<Trigger> {
     let window = window(run, finding)?;
@@ -67,6 +77,8 @@ pub(super) fn find(rule: CrashRule, run: &Run<'_>, finding: &Finding) -> Option<
         CrashRule::OfOnlyVoter => window
             .has_one_voter
             .unwrap_or_else(|| run.roster().voters.len() == 1),
+        // An interrupted compaction leaves the right rows, and only its recovery goes wrong.
+        CrashRule::InCompaction if has_wrong_rows(run, window) => false,
         // The callers tell, unless the store is not a Go program.
         CrashRule::InCompaction if callers().next().is_some() => {
             callers().any(|name| name.contains("ompact"))

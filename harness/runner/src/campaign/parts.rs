@@ -1,8 +1,7 @@
 //! Fits a generated scenario to a store and a machine, by leaving out the parts that they rule out.
 
 use scenarios::plan::StoreKind;
-use scenarios::recovery::{CATCH_UP_FLAG, Part, Recovery};
-use scenarios::stores::flags;
+use scenarios::recovery::{Part, Recovery};
 
 use super::{Cell, PreparedRun};
 use crate::subject::SHRINK_LEFT_OUT;
@@ -70,12 +69,8 @@ fn why_unmet(part: Part, parts: &[Part], ready: &PreparedRun) -> Option<String> 
     if let Some(needed) = part.needs().filter(|needed| !parts.contains(needed)) {
         return Some(format!("this needs {needed}"));
     }
-    let is_shrunk = plan.cluster.shrink
-        && plan.store.kind == StoreKind::Etcd
-        && !plan.left_out().contains(&SHRINK_LEFT_OUT);
-    let mut omitted = plan.omitted_flags().into_iter();
-    let has_flag = parts.contains(&Part::Flag(CATCH_UP_FLAG))
-        && !omitted.any(|flag| flag.contains(flags::name(CATCH_UP_FLAG)));
-    (part == Part::Snapshots && !is_shrunk && !has_flag)
-        .then(|| "the leader keeps thousands of entries".into())
+    let can_shrink =
+        plan.store.kind == StoreKind::Etcd && !plan.left_out().contains(&SHRINK_LEFT_OUT);
+    (part == Part::SmallerSizes && !can_shrink)
+        .then(|| "only etcd's own executable can be shrunk".into())
 }

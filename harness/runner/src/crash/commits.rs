@@ -260,7 +260,7 @@ pub(super) fn find_wrong(
         };
         let other_commit = match other {
             Some(other) => format!("{other}'s"),
-            None => "another of its commits".into(),
+            None => "another of its own".into(),
         };
         let rows: Vec<_> = (differences.iter().take(BUCKETS_MAX))
             .map(describe_difference)
@@ -270,8 +270,10 @@ pub(super) fn find_wrong(
             index,
             bucket: first.bucket,
             text: format!(
-                "Unlike {other_commit} at index {index}, {member}'s commit {}.",
-                rows.join(", and ")
+                "At index {index}, {} differs from {other_commit}: it {}.",
+                (timeline.describe(state.process, state.operation))
+                    .with_caller(&format!("{member}'s commit")),
+                rows.join("; and it ")
             ),
             tied_with: other.filter(|_| is_tie).map(str::to_owned),
         });
@@ -293,8 +295,8 @@ fn describe_difference(difference: &RowDifference) -> String {
     match difference.more {
         0 => format!("{row} in the bucket \"{bucket}\""),
         more => format!(
-            "{row} and differs in {} of the bucket \"{bucket}\"",
-            count(more, "more row")
+            "{row} in the bucket \"{bucket}\", with {}",
+            count(more, "more wrong row")
         ),
     }
 }

@@ -408,7 +408,7 @@ async fn add_windows(
         }
         record.windows.push(window);
     }
-    // A new bug is reported before a known one, and only the checker can tell them apart.
+    // A new bug is reported before a known or a fixed one, and only the checker can tell them apart.
     let leading = match windows.len() {
         0 => return Ok(()),
         1 => 0,
@@ -417,7 +417,8 @@ async fn add_windows(
     let Described {
         example, promised, ..
     } = windows[leading];
-    let window = &mut record.windows[leading];
+    record.windows[..=leading].rotate_right(1);
+    let window = &mut record.windows[0];
     // A restart does not show these.
     let is_only_recorded = matches!(
         FindingKind::from_name(&window.problem.kind),

@@ -126,7 +126,10 @@ impl SyncOrder {
                     && file.written_at <= began
                     && file.write.take().is_some()
                 {
-                    return Vec::from_iter(file.unsynced_rename(Rule::RenameBeforeSync));
+                    let broken = file.unsynced_rename(Rule::RenameBeforeSync);
+                    // Each rename counts once.
+                    file.rename = None;
+                    return broken.into_iter().collect();
                 }
             }
             (Call::SyncDirectory { path }, _) => {
@@ -233,13 +236,6 @@ fn harmless_because(breach: &Breach) -> Option<&'static str> {
     installs_snapshot.then_some("etcd repeats that rename when it starts")
 }
 
-fn with_caller(text: String, operation: &FileOperation) -> String {
-    match operation.functions.first() {
-        Some(function) => format!("{text} in {function}"),
-        None => text,
-    }
-}
-
 impl Breach {
     fn describe(&self, timeline: &Timeline) -> CrashProblem {
         let member = timeline.member(self.state);
@@ -258,15 +254,14 @@ impl Breach {
         };
         let reliance = match self.rule {
             Rule::DataBeforeRename | Rule::RenameBeforeRename => {
-                format!("renamed it to {new_name}")
+                later.with_caller(&format!("renamed it to {new_name}"))
             }
-            Rule::DataBeforeSuccessor => "gave the next such file its name".into(),
+            Rule::DataBeforeSuccessor => later.with_caller("began its successor"),
             Rule::RenameBeforeSync => "synced later writes to it".into(),
         };
         let text = format!(
-            "{member} {}, and {}, without a sync of {missing} in between.",
-            with_caller(earlier, &self.unsynced),
-            with_caller(reliance, &later)
+            "{member} {}, and {reliance}, without a sync of {missing} in between.",
+            self.unsynced.with_caller(&earlier),
         );
         problem(FindingKind::MissingSync, field, text)
     }

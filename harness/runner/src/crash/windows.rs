@@ -364,10 +364,11 @@ pub(super) fn add_wrong_commits(
                 found.window.wrong_rows = commit.text;
             }
         } else if is_first {
-            let mut problem = problem(FindingKind::WrongCommit, commit.bucket, commit.text);
+            let mut problem = problem(FindingKind::WrongCommit, commit.bucket, commit.text.clone());
             problem.index = Some(commit.index);
             let mut found = at_operation(timeline, commit.state, problem);
             found.window.lost = Some(Loss::Nothing);
+            found.window.wrong_rows = commit.text;
             found.window.tied_with = commit.tied_with;
             windows.push(found);
         }

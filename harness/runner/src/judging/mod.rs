@@ -43,6 +43,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use checker::history::{CrashStates, Folder, ObservationRecord, read_text};
+use checker::known::fixed;
 use checker::linearizable;
 use checker::run::{ApiArea, Run};
 use checker::verdict::{Finding, Guarantee, Judgement};
@@ -172,16 +173,25 @@ pub fn judgement_assuming(dir: &Path, areas: &[ApiArea]) -> anyhow::Result<Judge
     Ok(stored.judge()?.judgement)
 }
 
-/// The index of the window that will be reported first, once `states` is added to the records in `dir`.
+/// The index of the window to report first, once `states` is added to the records in `dir`. A build may lack a fix, so a
+/// window that matches no bug of any release is preferred.
 pub(crate) fn leading_window(dir: &Path, states: &CrashStates) -> Option<usize> {
     let mut stored = StoredRun::as_stored(dir).ok()?;
     let observations = &mut stored.segment.recorded.observations.list;
     observations.push(ObservationRecord::CrashStates(Box::new(states.clone())));
-    let checks = stored.judge().ok()?.judgement.checks;
-    let check = checks
-        .iter()
-        .find(|check| check.guarantee == Guarantee::Recovers)?;
-    let leading = check.findings.first()?.crash_window(states)?;
+    let Judged { judgement, run, .. } = stored.judge().ok()?;
+    let mut checks = judgement.checks.iter();
+    let check = checks.find(|check| check.guarantee == Guarantee::Recovers)?;
+    let fixed_bugs = bugs::fixed_in_store(&stored.segment.plan);
+    let is_unexplained = |finding: &&Finding| {
+        finding.kind.is_some()
+            && finding.issue.is_none()
+            && fixed::matching(&run, &judgement, check.guarantee, finding, &fixed_bugs).is_empty()
+    };
+    let unexplained = check.findings.iter().find(is_unexplained);
+    let leading = unexplained
+        .or(check.findings.first())?
+        .crash_window(states)?;
     states.windows.iter().position(|window| window == leading)
 }
 

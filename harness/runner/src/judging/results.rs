@@ -26,7 +26,7 @@ const PAGES: [(&str, OutputKind); 3] = [
 pub struct Judged<'a> {
     pub judgement: Judgement,
     stored: &'a StoredRun<'a>,
-    run: Run<'a>,
+    pub(super) run: Run<'a>,
     /// The result of `gauntlet test`, if that command recorded the run.
     test: Option<TestResult>,
     target: Option<Target>,

@@ -92,6 +92,7 @@ impl Nemesis {
             member: source,
             subject: "a snapshot".into(),
             expected: "a database with a valid checksum".into(),
+            is_probe: false,
         };
         let path = snapshot.path().to_owned();
         if let Err(defect) = tokio::task::spawn_blocking(move || has_valid_checksum(&path)).await? {
@@ -164,6 +165,7 @@ impl Nemesis {
                 member,
                 subject: "the restore tool's database".into(),
                 expected: "the snapshot's leases and accounts".into(),
+                is_probe: false,
             };
             let changed = self
                 .admin

@@ -43,6 +43,8 @@ pub(super) struct Claim<'a> {
     /// The name of the request, HTTP page or metric that the expectation is about.
     pub(super) subject: String,
     pub(super) expected: String,
+    /// Whether later steps on other members are independent of the result.
+    pub(super) is_probe: bool,
 }
 
 /// What a member did, as an outcome that identifies a failure and as a description for readers.
@@ -117,10 +119,13 @@ impl Nemesis {
     pub(super) async fn skip_if_inapplicable(
         &self,
         step: usize,
+        member: &str,
         since: &FirstReleases,
     ) -> anyhow::Result<Option<String>> {
         // An expectation relies on the state that the earlier steps were meant to create.
-        if self.off_course.load(Ordering::Relaxed) {
+        if self.off_course.load(Ordering::Relaxed)
+            || self.failed_probes.lock().await.contains(member)
+        {
             return self
                 .skip_expectation(step, AFTER_FAILURE.to_owned())
                 .await
@@ -265,7 +270,12 @@ impl Nemesis {
         if !met && let Some(why) = self.admin.cluster().shortage() {
             return self.skip_expectation(claim.step, why.to_string()).await;
         }
-        self.off_course.fetch_or(!met, Ordering::Relaxed);
+        if !met && claim.is_probe {
+            let mut failed = self.failed_probes.lock().await;
+            failed.insert(claim.member.to_owned());
+        } else if !met {
+            self.off_course.store(true, Ordering::Relaxed);
+        }
         let detail = format!("{} on {}: {observed}", claim.subject, claim.member);
         let recorder = self.admin.recorder();
         let expectation = Expectation {
@@ -293,7 +303,10 @@ impl Nemesis {
         expect: &ExpectStep,
         member: &str,
     ) -> anyhow::Result<String> {
-        if let Some(reason) = self.skip_if_inapplicable(step, &expect.since).await? {
+        if let Some(reason) = self
+            .skip_if_inapplicable(step, member, &expect.since)
+            .await?
+        {
             return Ok(reason);
         }
         let (subject, expected) = describe(&expect.condition);
@@ -302,6 +315,7 @@ impl Nemesis {
             member,
             subject,
             expected,
+            is_probe: false,
         };
         let within = Duration::from_millis(expect.within_ms);
         let http = HttpClient::new(&self.admin.cluster().http_endpoint(member).await?)?;

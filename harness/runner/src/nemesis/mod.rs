@@ -131,6 +131,8 @@ pub struct Nemesis {
     client_faults: clients::ClientFaults,
     /// Set once a step has failed or an expectation was not met. Later expectations are not judged.
     off_course: Arc<AtomicBool>,
+    /// The members that have not met a probe's expectation. Only their own later expectations are not judged.
+    failed_probes: Arc<Mutex<HashSet<String>>>,
     spare_ports: probes::SparePorts,
     /// The number of clients that steps have added to the history for Lock and Election calls.
     lock_clients: Arc<AtomicU32>,
@@ -193,6 +195,7 @@ impl Nemesis {
             stopped: watch::Sender::default(),
             client_faults,
             off_course: Arc::default(),
+            failed_probes: Arc::default(),
             spare_ports: probes::SparePorts::default(),
             lock_clients: Arc::default(),
             boundaries: None,

@@ -146,7 +146,10 @@ impl Nemesis {
         step: &RequestStep,
         member: &str,
     ) -> anyhow::Result<String> {
-        if let Some(reason) = self.skip_if_inapplicable(index, &step.since).await? {
+        if let Some(reason) = self
+            .skip_if_inapplicable(index, member, &step.since)
+            .await?
+        {
             return Ok(reason);
         }
         let mut details = Vec::new();
@@ -164,6 +167,7 @@ impl Nemesis {
                     Some(user) => format!("{} as {user}", probe.name()),
                 },
                 expected: describe_expectation(step),
+                is_probe: step.call.as_ref().is_some_and(|call| call.probe),
             };
             details.push(if let Some(millis) = step.no_success_ms {
                 Box::pin(self.verify_no_success(claim, step, probe, Duration::from_millis(millis)))

@@ -127,6 +127,7 @@ impl Nemesis {
             member: &receivers[0],
             subject: "member_promote".into(),
             expected: "success".into(),
+            is_probe: false,
         };
         let observed = Observed::other(rejection.to_string());
         // Like any unmet expectation, this is a result, and leaves the other checks conclusive.

@@ -26,7 +26,7 @@ const USER: &str = "root";
 impl Nemesis {
     pub(super) async fn token_lifetime(&self, step: usize, member: &str) -> anyhow::Result<String> {
         if let Some(reason) = self
-            .skip_if_inapplicable(step, &FirstReleases::default())
+            .skip_if_inapplicable(step, member, &FirstReleases::default())
             .await?
         {
             return Ok(reason);
@@ -48,6 +48,7 @@ impl Nemesis {
             member,
             subject: subject.to_owned(),
             expected,
+            is_probe: false,
         };
         let active_claim = || claim("a token in use", "it to stay valid".into());
         let idle_claim = || claim("an idle token", format!("it to expire after {ttl:?}"));
