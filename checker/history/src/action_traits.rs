@@ -277,6 +277,8 @@ impl Traits {
     /// Whether members' files may afterwards hold something other than what the cluster's log and release produce.
     pub fn disturbs_files(&self) -> bool {
         use Touches::{Cluster, Disk, Files, Release};
-        !self.ends_fault() && self.touches_any(&[Files, Disk, Cluster, Release])
+        // A downgrade that is canceled leaves every member on its binary.
+        let changes_binary = self.touches(Release) && self.role == Role::Setting;
+        changes_binary || !self.ends_fault() && self.touches_any(&[Files, Disk, Cluster])
     }
 }

@@ -36,7 +36,7 @@ pub struct CrashStates {
     /// The renames that were checked for missing syncs.
     #[serde(skip_serializing_if = "is_default")]
     pub renames: u64,
-    /// Describes each missing sync from whose state a member recovered, with the reason.
+    /// Describes each missing sync from whose state a member recovered.
     #[serde(skip_serializing_if = "is_default")]
     pub harmless_syncs: Vec<String>,
     /// The constants that were changed in the members' memory.
@@ -286,6 +286,9 @@ pub struct FileOperation {
     /// For example `write`, `sync` or `rename`.
     pub verb: String,
     pub path: String,
+    /// The earlier path, if it is a rename. From format 1.17 on.
+    #[serde(skip_serializing_if = "is_default")]
+    pub renamed_from: String,
     /// The store's functions that made the call, innermost first.
     pub functions: Vec<String>,
     /// Whether any of its crash states was bad; `None` if none was judged.

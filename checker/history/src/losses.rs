@@ -71,7 +71,10 @@ impl FileOperation {
         self.functions.iter().map(String::as_str).find(|function| {
             let name = function.rsplit('.').next().unwrap_or_default();
             let stem = name.trim_end_matches(|letter: char| letter.is_ascii_digit());
-            !stem.is_empty() && !GENERAL_FUNCTIONS.contains(&stem)
+            // The package `schema` only encodes rows.
+            !stem.is_empty()
+                && !GENERAL_FUNCTIONS.contains(&stem)
+                && !function.starts_with("schema.")
         })
     }
 

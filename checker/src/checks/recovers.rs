@@ -48,7 +48,7 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     findings.judged(record.commits as usize, "commit");
     findings.judged(record.renames as usize, "rename");
     for harmless in &record.harmless_syncs {
-        let title = "a missing sync was harmless";
+        let title = "a missing sync did no harm when its state was restarted";
         findings.remark(Finding::new(title, vec![harmless.clone()]));
     }
     let uncompared = if record.uncompared.is_empty() {

@@ -277,6 +277,8 @@ preconditions! {
         = own_requests, kind: Confirmation, crash: Never, carries: Common;
     ReadDuringPermissionChange "read-during-permission-change" "a user's read through a faulty member overlapped a change of permissions, and that member has not since restarted or received a snapshot"
         = permission_race::read_during_permission_change, kind: Event, crash: Never, carries: Common;
+    LostInstallation "lost-installation" "a crash state lacks the rename with which the database of a received snapshot replaced the old one"
+        = power_loss::lost_installation, kind: Event, crash: Never, carries: Common;
 }
 
 impl Precondition {

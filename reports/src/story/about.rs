@@ -39,6 +39,11 @@ pub(super) fn explain(
     let mut sentences = Vec::new();
     if let Some(window) = violation.crash_window {
         sentences.push(crate::crash_states::about(window));
+        // The restarts had no part in this finding, so their result is news.
+        if violation.finding.finding_kind() == Some(FindingKind::MissingSync) {
+            let record = recorded.run.crash_states();
+            sentences.extend(record.map(crate::crash_states::summary));
+        }
     } else {
         if let Some((trigger, sentence)) = event::before(recorded, violation, logs) {
             story.guarantees.trigger = Some(trigger);

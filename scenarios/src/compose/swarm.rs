@@ -129,10 +129,7 @@ impl Choice {
 
     /// Whether the run's cost stays bounded however long it lasts.
     pub fn suits_long_run(&self) -> bool {
-        !matches!(
-            self.effect,
-            Effect::CrashStates | Effect::Pace(0) | Effect::ExtraSteps
-        )
+        !matches!(self.effect, Effect::Pace(0) | Effect::ExtraSteps)
     }
 }
 

@@ -302,7 +302,7 @@ impl<'a> Script<'a> {
 
     fn puts(&mut self, count: u32) {
         self.step(&format!(
-            r#"do = "puts", count = {count}, prefix = "k/fill/", via = "{LEADER}""#
+            r#"do = "puts", count = {count}, prefix = "fill/", via = "{LEADER}""#
         ));
     }
 

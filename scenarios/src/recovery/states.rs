@@ -72,7 +72,7 @@ pub(super) const STATES: &[StateKind] = &[
     StateKind {
         name: "compactions",
         set: r#"
-            do = "puts", count = 10, prefix = "k/fill/", via = "$via"
+            do = "puts", count = 10, prefix = "fill/", via = "$via"
             do = "compact", behind = 1, physical = true, via = "$via""#,
         leader_probe: r#"
             do = "request", target = "$via", call = "KV/Range", request = { key.text = "c", revision = 2 }, rejected = "compacted"
@@ -84,15 +84,15 @@ pub(super) const STATES: &[StateKind] = &[
     StateKind {
         name: "keys",
         set: r#"
-            do = "request", target = "$via", call = "KV/Put", request = { key.text = "k/$n", value.text = "$value" }"#,
+            do = "request", target = "$via", call = "KV/Put", request = { key.text = "own/$n", value.text = "$value" }"#,
         change: r#"
-            do = "request", target = "$via", call = "KV/Put", request = { key.text = "k/$n", value.text = "$value" }"#,
+            do = "request", target = "$via", call = "KV/Put", request = { key.text = "own/$n", value.text = "$value" }"#,
         clear: r#"
-            do = "request", target = "$via", call = "KV/DeleteRange", request = { key.text = "k/$n" }
-            do = "request", target = "$via", call = "KV/DeleteRange", request = { key.text = "k/fill/", range_end.text = "k/fill0" }"#,
+            do = "request", target = "$via", call = "KV/DeleteRange", request = { key.text = "own/$n" }
+            do = "request", target = "$via", call = "KV/DeleteRange", request = { key.text = "fill/", range_end.text = "fill0" }"#,
         probe: r#"
-            do = "request", target = "$via", call = "KV/Put", request = { key.text = "k/$n", value.text = "$value", prev_kv = true }
-            do = "request", target = "$via", call = "KV/Range", request = { key.text = "k/$older" }, response = { count = 0 }"#,
+            do = "request", target = "$via", call = "KV/Put", request = { key.text = "own/$n", value.text = "$value", prev_kv = true }
+            do = "request", target = "$via", call = "KV/Range", request = { key.text = "own/$older" }, response = { count = 0 }"#,
         ..DEFAULT
     },
     StateKind {
@@ -237,9 +237,12 @@ pub(super) const STATES: &[StateKind] = &[
     },
     StateKind {
         name: "downgrades",
-        schedule: Schedule::InTurn([Some(Change), None, None, Some(Change)]),
+        schedule: Schedule::InTurn([None, Some(Change), None, None]),
+        // The storage is migrated only after further entries.
         change: r#"
-            do = "downgrade_cancel", via = "$via""#,
+            do = "clients_resume"
+            do = "downgrade_cancel"
+            do = "clients_pause""#,
         is_extended: true,
         ..DEFAULT
     },

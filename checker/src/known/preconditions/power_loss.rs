@@ -13,7 +13,24 @@ pub(super) fn lost_snapshot_name(run: &Run<'_>, finding: &Finding, since: u64) -
     Some(describe(&effect, "lost the name of that snapshot's file"))
 }
 
+/// Whether a finding's crash state lacks the rename with which a received database replaced the old one.
+fn lacks_installation(run: &Run<'_>, finding: &Finding) -> bool {
+    let lost = crash_states::window(run, finding).and_then(CrashWindow::lost_change);
+    lost.is_some_and(|change| change.renamed_from.ends_with(".snap.db"))
+}
+
+pub(super) fn lost_installation(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    if !lacks_installation(run, finding) {
+        return None;
+    }
+    let effect = power_losses(run, finding, since).next()?;
+    Some(describe(&effect, "lost the rename of a received database"))
+}
+
 pub(super) fn lost_database_name(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    if lacks_installation(run, finding) {
+        return None;
+    }
     let fits = |path: &str| path.ends_with("snap/db") || path.contains("snap/db.tmp");
     let effect = lost_name(run, finding, since, fits)?;
     Some(describe(&effect, "lost the rename of its database"))

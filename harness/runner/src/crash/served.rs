@@ -412,11 +412,12 @@ impl Served {
     }
 }
 
-/// The part of a [description](describe) or [digest] before its hash.
+/// The part of a [description](describe) or [digest] before its hash, or that of a member before its URLs.
 fn without_details(value: &str) -> &str {
     let split = value
         .rsplit_once(" (hash ")
-        .or_else(|| value.rsplit_once(" with the hash "));
+        .or_else(|| value.rsplit_once(" with the hash "))
+        .or_else(|| value.split_once(" at [\""));
     split.map_or(value, |(start, _)| start)
 }
 

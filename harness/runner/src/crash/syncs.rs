@@ -4,8 +4,8 @@
 //! [rules](Rule), whatever the file system happens to do. ext4 hides most breaches, so the default model of the disk cannot
 //! show them, and under the strict model released etcd fails almost anywhere.
 //!
-//! Every file that etcd renames holds its data, so a breach is a violation, except for [one](harmless_because). The purpose
-//! of another store's files is unknown. In both cases, the state behind the breach is restarted, and decides.
+//! Every file that etcd renames holds its data, so there a breach is a violation. The purpose of another store's files is
+//! unknown, so the state behind its breach is restarted, and decides.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
@@ -54,7 +54,6 @@ struct File {
 
 struct UnsyncedRename {
     change: Change,
-    from: PathBuf,
     dir: PathBuf,
     at: u64,
 }
@@ -71,8 +70,6 @@ pub(super) struct SyncOrder {
 pub(super) struct Reliance {
     pub rule: Rule,
     pub unsynced: Change,
-    /// The file's earlier path, if the unsynced change is a rename.
-    pub renamed_from: PathBuf,
 }
 
 pub(super) fn pattern(path: &Path) -> String {
@@ -86,16 +83,13 @@ impl File {
         Some(Reliance {
             rule,
             unsynced: self.write?,
-            renamed_from: PathBuf::new(),
         })
     }
 
     fn unsynced_rename(&self, rule: Rule) -> Option<Reliance> {
-        let rename = self.rename.as_ref()?;
         Some(Reliance {
             rule,
-            unsynced: rename.change,
-            renamed_from: rename.from.clone(),
+            unsynced: self.rename.as_ref()?.change,
         })
     }
 }
@@ -180,7 +174,6 @@ impl SyncOrder {
             broken.extend(file.unsynced_rename(Rule::RenameBeforeRename));
             file.rename = Some(UnsyncedRename {
                 change,
-                from: from.to_owned(),
                 dir: to.parent().unwrap_or(to).to_owned(),
                 at,
             });
@@ -201,8 +194,6 @@ pub(super) struct Breach {
     /// A crash after the operation that relies on the change, in which only that change is lost.
     pub state: State,
     pub unsynced: FileOperation,
-    /// The pattern of the file's earlier path, if the unsynced change is a rename.
-    renamed_from: String,
     pub count: u64,
 }
 
@@ -216,10 +207,12 @@ pub(super) fn add_breach(timeline: &mut Timeline, process: usize, at: usize, rel
             crash: Crash::Without(reliance.unsynced.number),
         },
         unsynced: timeline.describe(process, reliance.unsynced.operation),
-        renamed_from: pattern(&reliance.renamed_from),
         count: 1,
     };
-    let cause = |breach: &Breach| (breach.rule, breach.unsynced.change_with_caller());
+    let cause = |breach: &Breach| {
+        let from = pattern(Path::new(&breach.unsynced.renamed_from));
+        (breach.rule, from, breach.unsynced.change_with_caller())
+    };
     let is_full = timeline.breaches.len() >= BREACHES_MAX;
     let mut earlier = timeline.breaches.iter_mut();
     match earlier.find(|earlier| cause(earlier) == cause(&breach)) {
@@ -227,13 +220,6 @@ pub(super) fn add_breach(timeline: &mut Timeline, process: usize, at: usize, rel
         None if is_full => {}
         None => timeline.breaches.push(breach),
     }
-}
-
-/// Why a breach in etcd does no harm when it happens.
-fn harmless_because(breach: &Breach) -> Option<&'static str> {
-    let installs_snapshot =
-        breach.rule == Rule::RenameBeforeSync && breach.renamed_from.ends_with("*.snap.db");
-    installs_snapshot.then_some("etcd repeats that rename when it starts")
 }
 
 impl Breach {
@@ -245,7 +231,7 @@ impl Breach {
         let (field, earlier, missing) = if self.unsynced.changes_data() {
             ("data", format!("wrote {file}"), "the file")
         } else {
-            let from = &self.renamed_from;
+            let from = pattern(Path::new(&self.unsynced.renamed_from));
             (
                 "rename",
                 format!("renamed {from} to {file}"),
@@ -271,7 +257,7 @@ impl Breach {
 #[derive(Default)]
 pub(super) struct JudgedBreaches {
     pub violations: Vec<(Breach, CrashProblem)>,
-    /// A description of each harmless one, with the reason.
+    /// A description of each from whose state the member recovered.
     pub harmless: Vec<String>,
     /// Why the states behind the others could not be judged.
     pub unjudged: Vec<Uncompared>,
@@ -283,15 +269,11 @@ pub(super) async fn judge(
     timeline: &mut Timeline,
 ) -> anyhow::Result<JudgedBreaches> {
     let breaches = std::mem::take(&mut timeline.breaches);
-    let excuse = |breach: &Breach| {
-        if restarter.is_etcd {
-            harmless_because(breach)
-        } else {
-            Some("the store does not depend on that change")
-        }
+    let states = if restarter.is_etcd {
+        Vec::new()
+    } else {
+        breaches.iter().map(|breach| breach.state).collect()
     };
-    let excused = breaches.iter().filter(|breach| excuse(breach).is_some());
-    let states = excused.map(|breach| breach.state).collect();
     let mut results = Results::new();
     let model = std::mem::replace(&mut timeline.model, Metadata::Strict);
     let restarted = restarter
@@ -303,18 +285,18 @@ pub(super) async fn judge(
     let mut judged = JudgedBreaches::default();
     for breach in breaches {
         let mut problem = breach.describe(timeline);
-        match excuse(&breach).zip(results.get(&breach.state)) {
+        match results.get(&breach.state) {
             None => judged.violations.push((breach, problem)),
-            Some((_, StateResult::Bad(failure))) => {
+            Some(StateResult::Bad(failure)) => {
                 problem.text = format!("{} {}", problem.text, failure.text);
                 problem.lines.clone_from(&failure.lines);
                 judged.violations.push((breach, problem));
             }
-            Some((_, StateResult::Uncompared(why))) if !why.has_started() => {
+            Some(StateResult::Uncompared(why)) if !why.has_started() => {
                 judged.unjudged.push(why.clone());
             }
-            Some((reason, _)) => judged.harmless.push(format!(
-                "{} It recovered from the state that this can leave: {reason}.",
+            Some(_) => judged.harmless.push(format!(
+                "{} It recovered from a state that lacks only that change.",
                 problem.text
             )),
         }

@@ -100,6 +100,8 @@ fn find<'a>(timeline: &Timeline, results: &'a Results) -> Vec<Window<'a>> {
         likes.insert(like);
         windows[*index].bad.push(*state);
     }
+    // The member that goes wrong first does so closest to the mistake.
+    windows.sort_by_key(|window| timeline.operation(window.bad[0]).at);
     windows
 }
 
@@ -285,6 +287,9 @@ pub(super) fn describe(
             Some(StateResult::Bad(problem)) if promise.is_none() => problem.clone(),
             _ => window.problem.clone(),
         };
+        if promise.is_some() {
+            described.problem.text += &describe_nearest_wal_write(timeline, first);
+        }
         described.crashes = BTreeSet::from_iter(window.bad.iter().map(|state| state.crash))
             .into_iter()
             .map(|crash| crash.name().to_owned())
@@ -316,6 +321,23 @@ pub(super) fn describe(
         }
     };
     all.into_iter().take(WINDOWS_MAX).map(describe).collect()
+}
+
+/// A sentence that names the code which writes the WAL after a broken promise, or else before it. Empty if it is unknown.
+fn describe_nearest_wal_write(timeline: &Timeline, state: State) -> String {
+    let operations = &timeline.processes[state.process].operations;
+    let (earlier, later) = operations.split_at(state.operation + 1);
+    let write = later.iter().chain(earlier.iter().rev()).find(|operation| {
+        operation.verb == "write" && operation.path.extension().is_some_and(|it| it == "wal")
+    });
+    let callers = write.map_or(&[][..], |write| &write.functions);
+    let mut telling = callers.iter().filter(|name| !name.ends_with(".sync"));
+    match (telling.next(), callers.last()) {
+        (Some(inner), Some(outer)) => {
+            format!(" It writes its WAL in {inner}, called from {outer}.")
+        }
+        _ => String::new(),
+    }
 }
 
 /// The window of one operation that the recording shows to be wrong.

@@ -46,7 +46,7 @@ use checker::history::{CrashStates, Folder, ObservationRecord, read_text};
 use checker::known::fixed;
 use checker::linearizable;
 use checker::run::{ApiArea, Run};
-use checker::verdict::{Finding, Guarantee, Judgement};
+use checker::verdict::{Finding, FindingKind, Guarantee, Judgement};
 use measure::Measurements;
 use reports::Story;
 use scenarios::bugs;
@@ -188,7 +188,10 @@ pub(crate) fn leading_window(dir: &Path, states: &CrashStates) -> Option<usize> 
             && finding.issue.is_none()
             && fixed::matching(&run, &judgement, check.guarantee, finding, &fixed_bugs).is_empty()
     };
-    let unexplained = check.findings.iter().find(is_unexplained);
+    let unexplained = check.findings.iter().filter(is_unexplained);
+    // A missing sync names the mistake itself, and bad states only its effect.
+    let is_effect = |finding: &&Finding| finding.finding_kind() != Some(FindingKind::MissingSync);
+    let unexplained = unexplained.min_by_key(is_effect);
     let leading = unexplained
         .or(check.findings.first())?
         .crash_window(states)?;

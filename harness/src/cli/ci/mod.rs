@@ -307,9 +307,9 @@ const LONG_MS: u64 = 180_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum SuiteName {
-    /// For every change; takes about a minute.
+    /// For every change; takes about two minutes.
     Smoke,
-    /// Every scenario except the slowest, and a crash at each stage.
+    /// Every scenario except the slowest and states-*, and a crash at each stage.
     Full,
     /// Every nemesis under every workload.
     Explore,

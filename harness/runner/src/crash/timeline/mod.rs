@@ -43,6 +43,8 @@ pub(super) struct Operation {
     pub at: u64,
     pub verb: &'static str,
     pub path: PathBuf,
+    /// The earlier path, if it is a rename.
+    renamed_from: String,
     pub functions: Arc<[String]>,
     /// Equal for operations with the same verb, kind of file and callers.
     pub kind: u64,
@@ -67,6 +69,7 @@ impl Operation {
             path if !path.is_empty() => path.into_owned(),
             _ => "a removed file, or the data directory".into(),
         };
+        described.renamed_from.clone_from(&self.renamed_from);
         described.functions = self.functions.to_vec();
         described
     }

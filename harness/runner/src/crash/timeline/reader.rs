@@ -10,7 +10,7 @@ use client::clock::RunClock;
 use failpoints::disk::{Crash, Metadata, Replay, Replayed};
 use failpoints::fnv1a;
 use failpoints::recording::{self, Call};
-use scenarios::plan::{Action, Plan, StoreKind};
+use scenarios::plan::{Plan, StoreKind};
 use tempfile::TempDir;
 
 use super::{BrokenPromise, Operation, Process, State, Timeline, Unsynced};
@@ -35,9 +35,6 @@ pub(in crate::crash) struct Reader<'a> {
     pub timeline: Timeline,
     /// Whether some member was told not to sync, so that an acknowledged write need not be durable.
     pub never_syncs: bool,
-    /// Whether an index stands for the same rows throughout the run. Releases encode some rows differently, and a cluster
-    /// that has lost entries uses their indexes again.
-    has_one_log: bool,
     plan: &'a Plan,
     recordings: &'a Recordings,
     logs: Logs,
@@ -96,17 +93,9 @@ impl<'a> Reader<'a> {
         let history_end = history
             .end
             .map(|at| (at, "the history is too long".to_owned()));
-        let never_syncs = plan.cluster.flag_sets().any(|flags| flags.skips_fsync());
-        let starts_over = plan.steps.iter().any(|step| {
-            matches!(
-                step.action,
-                Action::Swap { .. } | Action::ForceNewCluster { .. }
-            )
-        });
         Self {
             timeline: Timeline::new(history, plan.cluster.crash_model),
-            never_syncs,
-            has_one_log: !never_syncs && !starts_over,
+            never_syncs: plan.cluster.flag_sets().any(|flags| flags.skips_fsync()),
             plan,
             recordings,
             logs: Logs::default(),
@@ -327,10 +316,15 @@ impl<'a> Reader<'a> {
                 .to_string_lossy()
                 .replace(|letter: char| letter.is_ascii_hexdigit(), "");
             let kind = fnv1a(format!("{verb} {file_kind} {callers}").as_bytes());
+            let renamed_from = match &operation.call {
+                Call::Rename { from, .. } => from.to_string_lossy().into_owned(),
+                _ => String::new(),
+            };
             let mut operation = Operation {
                 at,
                 verb,
                 path,
+                renamed_from,
                 functions,
                 kind,
                 crashes,
@@ -362,7 +356,8 @@ impl<'a> Reader<'a> {
             return;
         };
         let process = self.timeline.processes.len();
-        let scope = if self.has_one_log { 0 } else { process };
+        // A cluster that has lost unsynced entries uses their indexes again.
+        let scope = if self.never_syncs { process } else { 0 };
         let state = State {
             process,
             operation,

@@ -9,6 +9,7 @@ pub(in crate::crash) fn timeline(voters: u32, verbs: &[&'static str]) -> Timelin
         at: 10 * number,
         verb,
         path: PathBuf::new(),
+        renamed_from: String::new(),
         functions: Arc::default(),
         kind: fnv1a(verb.as_bytes()),
         crashes: vec![if verb == "sync" {
