@@ -180,7 +180,7 @@ pub struct CrashWindow {
     /// A sentence that names the rows in which the window's commit differs from another at the same index. From format 1.17 on.
     #[serde(skip_serializing_if = "is_default")]
     pub wrong_rows: String,
-    /// The member of that other commit, if either can be the wrong one. From format 1.17 on.
+    /// The member of that other commit or snapshot, if either can be the wrong one. From format 1.17 on.
     #[serde(skip_serializing_if = "is_default")]
     pub tied_with: Option<String>,
     /// Whether the run directory has one of the bad states.
@@ -224,6 +224,12 @@ impl CrashWindow {
         self.first_crash
             .as_ref()
             .map_or(self.last.at, |(_, before)| before.at)
+    }
+
+    /// Whether a crash does the harm. Otherwise the recording itself is wrong, and no restart needs to show that.
+    #[doc(hidden)]
+    pub fn is_about_crash(&self) -> bool {
+        !["wrong-commit", "wrong-snapshot", "missing-sync"].contains(&self.problem.kind.as_str())
     }
 
     /// The operation that the reported crash follows.

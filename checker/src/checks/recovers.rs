@@ -17,6 +17,11 @@ use crate::verdict::{Finding, FindingKind, Gap, Kind, WindowIdentity};
 /// The number of a member's log lines that run directories before format 1.13 have for a bad state.
 const SHALLOW_LINES: usize = 24;
 
+const COMMIT_RULE: &str = "After a crash, etcd applies the entries after its consistent index again, so all commits at \
+    one index must have the same rows.";
+
+const SNAPSHOT_RULE: &str = "A member that restarts from a snapshot, or receives it, counts its quorum by that snapshot's voters.";
+
 pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     let Some(record) = run.crash_states() else {
         return findings.not_run("no crash states were derived in this run");
@@ -196,7 +201,8 @@ fn operation(operation: &FileOperation) -> String {
 
 fn describe(window: &CrashWindow) -> Finding {
     let mut finding = match FindingKind::from_name(&window.problem.kind) {
-        Some(FindingKind::WrongCommit) => describe_wrong_commit(window),
+        Some(FindingKind::WrongCommit) => describe_disagreement(window, "rows", COMMIT_RULE),
+        Some(FindingKind::WrongSnapshot) => describe_disagreement(window, "members", SNAPSHOT_RULE),
         Some(FindingKind::MissingSync) => describe_missing_sync(window),
         _ => describe_crash(window),
     };
@@ -204,26 +210,27 @@ fn describe(window: &CrashWindow) -> Finding {
     finding.seen(window.at())
 }
 
-fn describe_wrong_commit(window: &CrashWindow) -> Finding {
+/// Describes something that a member has saved, and that differs from what others have. `what` names it in the plural.
+fn describe_disagreement(window: &CrashWindow, what: &str, rule: &str) -> Finding {
     let CrashWindow {
         member, problem, ..
     } = window;
     let index = problem.index.unwrap_or_default();
     let lines = vec![
         problem.text.clone(),
-        format!("The commit is {}.", operation(&window.first)),
+        format!("It was saved by {}.", operation(&window.first)),
     ];
     let finding = match &window.tied_with {
         Some(other) => {
-            let title = format!("{member} and {other} committed different rows at index {index}");
+            let title = format!("{member} saved other {what} than {other} at index {index}");
             Finding::new(title, lines).about(&[member, other])
         }
         None => {
-            let title = format!("{member} committed the wrong rows at index {index}");
+            let title = format!("{member} saved the wrong {what} at index {index}");
             Finding::new(title, lines).accusing(&[member])
         }
     };
-    finding.by_rule("After a crash, etcd applies the entries after its consistent index again, so all commits at one index must have the same rows.")
+    finding.by_rule(rule)
 }
 
 fn describe_missing_sync(window: &CrashWindow) -> Finding {

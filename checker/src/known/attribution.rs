@@ -441,19 +441,13 @@ pub(super) fn best_match<'b>(
         })
         .filter_map(|(bug, signature)| to_match(bug, signature))
         // First a signature that needs only the wrong field; last one that matches anything after its preconditions.
-        // Among equals, the bug that can have occurred first.
-        .min_by_key(
-            |BestMatch {
-                 signature, since, ..
-             }| {
-                (
-                    signature.is_circumstantial() && signature.what.is_empty(),
-                    signature.is_circumstantial() || signature.field.is_empty(),
-                    Reverse(signature.after.len()),
-                    *since,
-                )
-            },
-        )
+        .min_by_key(|BestMatch { signature, .. }| {
+            (
+                signature.is_circumstantial() && signature.what.is_empty(),
+                signature.is_circumstantial() || signature.field.is_empty(),
+                Reverse(signature.after.len()),
+            )
+        })
 }
 
 /// The excuse of the bug whose signature matches the violation.

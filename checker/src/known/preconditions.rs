@@ -161,8 +161,8 @@ preconditions! {
         = killed, kind: Event, crash: BeforeCommit, carries: Common;
     DefragmentedBehind "defragmented-behind" "a faulty member defragmented while it was behind the others, and stopped later"
         = defragmented_behind, kind: Event, crash: Never, carries: Common;
-    KilledCompactingDelete "killed-compacting-delete" "the same as killed-in-compaction"
-        = killed_in_compaction, kind: Event, crash: InCompaction, carries: InterruptedCompactions;
+    KilledCompactingDelete "killed-compacting-delete" "the same as killed-in-compaction, unless the finding is about a rejected write"
+        = compaction::killed_compacting_delete, kind: Event, crash: InCompaction, carries: InterruptedCompactions;
     NewcomerLeadsWithAuth "newcomer-leads-with-auth" "auth was on, and the leader is a member that was added"
         = membership::newcomer_leads_with_auth, kind: Event, crash: Never, carries: Common;
     LearnerWithAuth "learner-with-auth" "auth was on, and a faulty member was added and is a learner or was removed, so that it got no auth probes"
@@ -279,6 +279,8 @@ preconditions! {
         = permission_race::read_during_permission_change, kind: Event, crash: Never, carries: Common;
     LostInstallation "lost-installation" "a crash state lacks the rename with which the database of a received snapshot replaced the old one"
         = power_loss::lost_installation, kind: Event, crash: Never, carries: Common;
+    SplitCheckpoint "split-checkpoint" "a crash state lies among the commits with which a member saves the checkpoints of leases"
+        = crash_states::split_checkpoint, kind: Event, crash: Never, carries: Common;
 }
 
 impl Precondition {

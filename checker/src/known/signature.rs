@@ -106,6 +106,7 @@ impl Signature {
         "value",
         "lease",
         "lease_id",
+        "leases",
         "ahead",
         "behind",
         "apart",

@@ -263,6 +263,7 @@ finding_kinds! {
     "Crash states" {
         WrongCommit "wrong-commit" "two commits of a database have the same consistent index and different rows (the field is the bucket)";
         MissingSync "missing-sync" "a file or its rename was not synced before a later operation relied on it (field `data` or `rename`)";
+        WrongSnapshot "wrong-snapshot" "two Raft snapshots list different voters or learners, although no membership change lies between them";
     }
 }
 

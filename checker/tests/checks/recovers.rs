@@ -112,3 +112,13 @@ fn a_known_bug_explains_only_the_windows_that_it_can_cause() {
         assert_eq!(judgement.new == 0, is_known, "{window}");
     }
 }
+
+#[test]
+fn what_the_recording_shows_is_a_violation_without_a_bad_restart() {
+    for kind in ["wrong-commit", "wrong-snapshot", "missing-sync"] {
+        let window = json!({"member": "m1", "problem": {"kind": kind}});
+        assert_verdict(json!({"windows": [window]}), Violated);
+    }
+    let harmless = json!({"harmless_syncs": ["m1 renamed a to b."]});
+    assert_verdict(harmless, Holds);
+}

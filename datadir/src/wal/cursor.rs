@@ -8,6 +8,7 @@ use prost::Message as _;
 
 use super::frames::FrameReader;
 use super::{ENTRY, METADATA, SNAPSHOT, STATE};
+use crate::ConfState;
 
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
@@ -16,6 +17,32 @@ pub enum WalRecord {
     Entry(Entry),
     State(HardState),
     Snapshot(SnapshotMark),
+    /// Precedes a [`Self::Snapshot`] that lists its members, as those of etcd 3.5 and later do.
+    #[doc(hidden)]
+    SnapshotMembers {
+        index: u64,
+        voters: Vec<u64>,
+        learners: Vec<u64>,
+    },
+}
+
+/// `walpb.Snapshot`, with the field that [`SnapshotMark`] omits.
+#[derive(prost::Message)]
+struct SnapshotWithMembers {
+    #[prost(uint64, tag = "1")]
+    index: u64,
+    #[prost(message, optional, tag = "3")]
+    conf_state: Option<ConfState>,
+}
+
+fn snapshot_members(data: &[u8]) -> Option<WalRecord> {
+    let SnapshotWithMembers { index, conf_state } = SnapshotWithMembers::decode(data).ok()?;
+    let ConfState { voters, learners } = conf_state?;
+    Some(WalRecord::SnapshotMembers {
+        index,
+        voters,
+        learners,
+    })
 }
 
 /// The position in one WAL file after the last record that was read.
@@ -34,6 +61,9 @@ impl WalCursor {
         while let Ok(Some(record)) = reader.next(Some(&mut self.crc)) {
             self.offset = reader.offset;
             let data = record.data.as_slice();
+            if record.r#type == SNAPSHOT {
+                records.extend(snapshot_members(data));
+            }
             records.extend(match record.r#type {
                 METADATA => Metadata::decode(data).ok().map(WalRecord::Metadata),
                 ENTRY => Entry::decode(data).ok().map(WalRecord::Entry),

@@ -95,6 +95,14 @@ impl Script {
             "received-two-snapshots" => (0..2).for_each(|_| self.effect("received_snapshot")),
             "lost-snapshot-name" => self.lose_power("names", "member/snap/0a.snap.db"),
             "lost-database-name" => self.lose_power("names", "member/snap/db"),
+            "lost-installation" => {
+                let rename = json!({"verb": "rename", "path": "member/snap/db", "renamed_from": "member/snap/0a.snap.db"});
+                self.crash_state("power loss", rename.clone(), json!({"change": rename}));
+            }
+            "split-checkpoint" => {
+                let commit = json!({"verb": "write", "functions": ["lease.(*lessor).Checkpoint"]});
+                self.crash_state("kill", commit, json!("nothing"));
+            }
             "lost-first-wal-name" => {
                 self.lose_power("names", "wal.tmp/0000000000000000-0000000000000000.wal");
             }
@@ -464,6 +472,16 @@ impl Script {
         effect[list] = json!([path]);
         self.kill();
         self.effect_on("m3", effect);
+    }
+
+    /// Makes the finding one about a crash of m3 after this operation.
+    fn crash_state(&mut self, crash: &str, mut operation: Value, lost: Value) {
+        let at = self.tick();
+        operation["at"] = at.into();
+        let kind = self.finding.kind.as_ref().map(|kind| &kind.what);
+        let window = json!({"member": "m3", "problem": {"kind": kind}, "crashes": [crash], "first": operation, "last": operation, "lost": lost});
+        self.observe(json!({"type": "crash_states", "windows": [window]}));
+        self.finding.at = Some(at);
     }
 
     fn fault(&mut self, action: &str) {

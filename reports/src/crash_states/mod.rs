@@ -121,7 +121,7 @@ pub(crate) fn span(window: &CrashWindow) -> String {
 pub(crate) fn about(window: &CrashWindow) -> String {
     let text = &window.problem.text;
     printable(&match FindingKind::from_name(&window.problem.kind) {
-        Some(FindingKind::MissingSync | FindingKind::WrongCommit) => text.clone(),
+        _ if !window.is_about_crash() => text.clone(),
         // The rows say more than what the restarted member served.
         Some(FindingKind::WrongRecovery) if !window.wrong_rows.is_empty() => {
             format!("{} {}", window.wrong_rows, when_harmful(window))

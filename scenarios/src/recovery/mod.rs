@@ -91,6 +91,7 @@ pub enum Part {
     Tls,
     Watches,
     Defragmentation,
+    Downgrade,
     Recording,
     /// The sizes and intervals with which a short run has WAL rollovers, purges and snapshots.
     SmallerSizes,
@@ -124,6 +125,7 @@ impl fmt::Display for Part {
             Self::Tls => "TLS",
             Self::Watches => "watches",
             Self::Defragmentation => "defragmentation",
+            Self::Downgrade => "a canceled downgrade",
             Self::Recording => "crash states, commits and syncs",
             Self::Flag(flag) => return write!(f, "the flag {flag}"),
             Self::SmallerSizes => "WAL rollovers and purges",
@@ -165,7 +167,7 @@ impl Recovery {
             ]);
         }
         if self.is_extended {
-            parts.push(Part::Tls);
+            parts.extend([Part::Tls, Part::Downgrade]);
         }
         for state in STATES {
             let is_possible = state.needs.is_none_or(|needed| parts.contains(&needed));

@@ -80,6 +80,13 @@ impl<'a> Script<'a> {
             self.comment(&format!("Absence {}.", index + 1));
             self.absence(index, absence);
         }
+        if self.has(Part::Downgrade) {
+            self.comment("A downgrade needs all members, and further entries.");
+            self.step(r#"do = "clients_resume""#);
+            self.step(r#"do = "downgrade_cancel""#);
+            self.step(r#"do = "wait_cluster_version""#);
+            self.step(r#"do = "clients_pause""#);
+        }
         self.comment("All members crash, and recover from their own files.");
         self.change_states(ABSENCES);
         self.overwrite_entry();

@@ -151,7 +151,8 @@ pub(super) const STATES: &[StateKind] = &[
             do = "request", target = "$via", call = "Lease/LeaseGrant", request = { ID = 40$n, TTL = 5 }
             do = "request", target = "$via", call = "KV/Txn", request.success = [$put(e$n 40$n)]"#,
         leader_probe: r#"
-            do = "request", target = "$via", call = "KV/Range", request = { key.text = "e$newer" }, response = { count = 0 }, within = "40 s""#,
+            do = "request", target = "$via", call = "KV/Range", request = { key.text = "e$newer" }, response = { count = 0 }, within = "40 s"
+            do = "request", target = "$via", call = "Lease/LeaseTimeToLive", request = { ID = 40$newer }, response = { TTL = -1 }"#,
         is_extended: true,
         ..DEFAULT
     },
@@ -233,17 +234,6 @@ pub(super) const STATES: &[StateKind] = &[
         clear: r#"
             do = "request", target = "$via", call = "Cluster/MemberRemove", request = { ID = "$added" }"#,
         flag: LENIENT_MEMBERSHIP,
-        ..DEFAULT
-    },
-    StateKind {
-        name: "downgrades",
-        schedule: Schedule::InTurn([None, Some(Change), None, None]),
-        // The storage is migrated only after further entries.
-        change: r#"
-            do = "clients_resume"
-            do = "downgrade_cancel"
-            do = "clients_pause""#,
-        is_extended: true,
         ..DEFAULT
     },
     StateKind {

@@ -88,6 +88,20 @@ pub(super) fn killed_in_compaction(
     })
 }
 
+/// A member that has lost revisions uses them again, but applies no write that was rejected.
+pub(super) fn killed_compacting_delete(
+    run: &Run<'_>,
+    finding: &Finding,
+    since: u64,
+) -> Option<Trigger> {
+    let is_rejected_write =
+        |op: &Op<'_>| op.request.writes() && op.response().is_none() && op.class != Class::Unknown;
+    if super::cited(run, finding).any(is_rejected_write) {
+        return None;
+    }
+    killed_in_compaction(run, finding, since)
+}
+
 /// Finds a compaction that was interrupted on any member, faulty or not: one member's wrong hash raises an alarm that
 /// stops all of them.
 pub(super) fn interrupted_compaction(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trigger> {

@@ -4,7 +4,7 @@
 use super::defragmentation::has_committed;
 use super::{SECOND_NS, Trigger, compaction_before};
 use crate::history::words::moment;
-use crate::history::{CrashWindow, FaultAction};
+use crate::history::{CrashWindow, FaultAction, FileOperation};
 use crate::run::Run;
 use crate::verdict::Finding;
 
@@ -41,6 +41,20 @@ impl CrashRule {
             Self::Never
         }
     }
+}
+
+/// The finding's crash, if it falls between the commits of one entry with the checkpoints of several leases.
+pub(super) fn split_checkpoint(run: &Run<'_>, finding: &Finding, _: u64) -> Option<Trigger> {
+    let window = window(run, finding)?;
+    let saves_checkpoint = |operation: &FileOperation| {
+        let mut callers = operation.functions.iter();
+        callers.any(|name| name.ends_with("(*lessor).Checkpoint"))
+    };
+    let mut operations = window.around.iter().chain([&window.first, &window.last]);
+    operations.any(saves_checkpoint).then(|| Trigger {
+        at: window.at(),
+        text: format!("{} saved a part of its leases' checkpoints", window.member),
+    })
 }
 
 /// Whether the member had committed wrong rows by the end of a window.

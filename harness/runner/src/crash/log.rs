@@ -14,6 +14,7 @@ use failpoints::disk::{Replay, Replayed};
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
 
+use super::conf_states::ConfState;
 use super::raft::{self, Change};
 
 /// What a WAL says about Raft.
@@ -69,6 +70,8 @@ pub(super) struct MemberWal {
     /// The writes that are not durable yet, each with its number in the replay and the state after it.
     unsynced: VecDeque<(u64, WalState)>,
     pub durable: WalState,
+    /// The index and the members of each snapshot that was written since the reader last took them.
+    pub snapshots: Vec<(u64, ConfState)>,
 }
 
 fn is_wal(path: &Path) -> bool {
@@ -99,6 +102,7 @@ impl MemberWal {
             }
         }
         wal.durable = wal.written;
+        wal.snapshots.clear();
         Ok(wal)
     }
 
@@ -165,6 +169,17 @@ impl MemberWal {
                     }
                     state.last = state.last.max(mark.index);
                     state.progress.snapshot = mark.index;
+                }
+                WalRecord::SnapshotMembers {
+                    index: index @ 1..,
+                    voters,
+                    learners,
+                } => {
+                    let members = ConfState {
+                        voters: voters.into_iter().collect(),
+                        learners: learners.into_iter().collect(),
+                    };
+                    self.snapshots.push((index, members));
                 }
                 WalRecord::Entry(entry) => {
                     if entry.index <= state.last {
@@ -288,12 +303,25 @@ impl ClusterLog {
         first(&[raft::ADD_VOTER, raft::ADD_LEARNER]).max(self.first_request)..first(&[raft::REMOVE])
     }
 
+    pub(super) fn name_of(&self, member: u64) -> String {
+        name_of(&self.ids, member)
+    }
+
+    /// The number of membership changes up to an index.
+    pub(super) fn count_changes(&self, until: u64) -> usize {
+        self.changes.partition_point(|(index, _)| *index <= until)
+    }
+
     /// Whether the membership changes after one index, up to another.
     pub(super) fn has_change(&self, after: u64, until: u64) -> bool {
-        self.changes
-            .iter()
-            .any(|(index, _)| (after + 1..=until).contains(index))
+        self.count_changes(until) > self.count_changes(after)
     }
+}
+
+/// The name of a member, or its ID if it has no recorded WAL.
+pub(super) fn name_of(ids: &BTreeMap<String, Ids>, member: u64) -> String {
+    let known = ids.iter().find(|(_, ids)| ids.member == member);
+    known.map_or_else(|| format!("{member:x}"), |(name, _)| name.clone())
 }
 
 pub(super) fn request_of(entry: &Entry) -> Option<InternalRequest> {

@@ -6,7 +6,7 @@
 //! 1. `timeline` replays the recordings, and lists the states after each operation. On the way, `log` rebuilds the
 //!    cluster's Raft log from the WAL writes, and what was durable is compared with what members sent (`promises`) and
 //!    with what clients saw succeed (`acknowledged`, `voters`).
-//!    `commits` compares all commits of the databases, and `syncs` looks for missing syncs.
+//!    `commits` compares all commits of the databases, `conf_states` the members in all snapshots, and `syncs` looks for missing syncs.
 //! 2. `sample` chooses the first and the last state of each of the `shapes`.
 //! 3. `export` writes each, and `restart` starts the real binary on it.
 //!    For etcd, `leader` stands in for the cluster, and `served` reads the member's state. It must equal that of a
@@ -42,6 +42,7 @@
 
 mod acknowledged;
 mod commits;
+mod conf_states;
 mod export;
 mod history;
 mod kept;
@@ -244,6 +245,8 @@ async fn explore(
     let mut windows = windows::describe(timeline, &results, record);
     let wrong = block_in_place(|| commits::find_wrong(timeline, recordings, &results))?;
     windows::add_wrong_commits(timeline, wrong, &mut windows);
+    let snapshot = conf_states::find_wrong(timeline, &restarter.log);
+    windows.extend(snapshot.map(|snapshot| windows::of_snapshot(timeline, snapshot)));
     let explained = losses::explain(&restarter, timeline, results, &mut windows).await;
     let breaches = syncs::judge(&restarter, timeline).await?;
     record.harmless_syncs = breaches.harmless;
@@ -419,12 +422,7 @@ async fn add_windows(
     } = windows[leading];
     record.windows[..=leading].rotate_right(1);
     let window = &mut record.windows[0];
-    // A restart does not show these.
-    let is_only_recorded = matches!(
-        FindingKind::from_name(&window.problem.kind),
-        Some(FindingKind::WrongCommit | FindingKind::MissingSync)
-    );
-    if window.failed_control.is_none() && !is_only_recorded {
+    if window.failed_control.is_none() && window.is_about_crash() {
         let keep = async {
             let files = export(example)?;
             window.query = restarter

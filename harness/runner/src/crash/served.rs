@@ -78,7 +78,10 @@ pub(super) async fn log_in(session: &mut Session, limit: Duration) -> Option<Str
 }
 
 /// A member's response, or the message of its error. Fails if the member did not respond.
-async fn ask(session: &Session, request: Request) -> anyhow::Result<Result<Response, String>> {
+pub(super) async fn ask(
+    session: &Session,
+    request: Request,
+) -> anyhow::Result<Result<Response, String>> {
     match session.clone().call(&request, 2 * LIMIT).await {
         Outcome::Ok { response } => Ok(Ok(response)),
         Outcome::Error {

@@ -17,6 +17,7 @@ use failpoints::fnv1a;
 
 use super::Results;
 use super::commits::WrongCommit;
+use super::conf_states::WrongSnapshot;
 use super::promises::Promised;
 use super::restart::{StateResult, problem};
 use super::syncs::Breach;
@@ -395,6 +396,13 @@ pub(super) fn add_wrong_commits(
             windows.push(found);
         }
     }
+}
+
+pub(super) fn of_snapshot(timeline: &Timeline, snapshot: WrongSnapshot) -> Described {
+    let mut found = at_operation(timeline, snapshot.state, snapshot.problem);
+    found.window.lost = Some(Loss::Nothing);
+    found.window.tied_with = snapshot.tied_with;
+    found
 }
 
 /// The window from a change that was not synced to the operation that relies on it.

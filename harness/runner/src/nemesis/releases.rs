@@ -38,27 +38,25 @@ impl Nemesis {
         if to >= minor(&cluster.release().await?) {
             return Ok(format!("{store} is not older"));
         }
-        self.downgrade_to(&to, cluster.names().await).await?;
+        self.downgrade_to(&to).await?;
         tokio::time::sleep(COMMIT_DELAY).await;
         Ok(format!("downgrade to {}.{} enabled", to.major, to.minor))
     }
 
-    /// Enables a downgrade to the previous minor release, and cancels it once the serving voters have migrated their storage.
+    /// Enables a downgrade to the previous minor release, and cancels it once the storage is migrated.
     pub(super) async fn cancel_downgrade(&self) -> anyhow::Result<String> {
         let release = minor(&self.admin.cluster().release().await?);
         if release < FIRST_WITH_DOWNGRADE {
             return Ok(format!("etcd {release} does not support downgrades"));
         }
         let to = Version::new(release.major, release.minor - 1, 0);
-        self.downgrade_to(&to, self.admin.cluster().serving().await)
-            .await?;
+        self.downgrade_to(&to).await?;
         self.ask_downgrade(DowngradeCancel, api::errors::is_no_downgrade)
             .await?;
         Ok(format!("not to {}.{}", to.major, to.minor))
     }
 
-    /// Enables the downgrade, and waits until these members have migrated their storage.
-    async fn downgrade_to(&self, to: &Version, members: Vec<String>) -> anyhow::Result<()> {
+    async fn downgrade_to(&self, to: &Version) -> anyhow::Result<()> {
         let cluster = self.admin.cluster();
         let version = format!("{}.{}", to.major, to.minor);
         let (validate, enable) = (version.clone(), version.clone());
@@ -68,7 +66,7 @@ impl Nemesis {
         self.ask_downgrade(enable, api::errors::is_downgrade_in_progress)
             .await?;
         let start = Instant::now();
-        for member in members {
+        for member in cluster.names().await {
             loop {
                 let status = self.admin.status(Purpose::Nemesis, 0, &member).await?;
                 let storage = status.map_or_else(String::new, |status| status.storage_version);

@@ -2,9 +2,11 @@
 //! with an empty WAL, which gets the cluster's log and never crashes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::DirEntry;
 use std::path::Path;
 
-use checker::history::{CrashProblem, Uncompared};
+use anyhow::bail;
+use checker::history::{CrashProblem, MaintenanceRequest, Request, Uncompared};
 use checker::verdict::FindingKind;
 use client::rpc::Session;
 use datadir::{Database, Meta, WalWriter, wal_files};
@@ -14,7 +16,7 @@ use crate::cluster::LoneMember;
 use crate::crash::leader::{Leader, OtherCluster, Position, wait_for_peer_port};
 use crate::crash::log::{ClusterLog, Ids};
 use crate::crash::promises::Promised;
-use crate::crash::served::{Served, log_in};
+use crate::crash::served::{Served, ask, log_in};
 
 /// A member that continues gets the cluster's next entries, up to a multiple of this number. That shows what it has
 /// recovered wrongly but does not serve, such as the keys of a lease.
@@ -25,12 +27,20 @@ const CONTINUATION: u64 = 64;
 pub(super) struct FoundFiles {
     has_wal: bool,
     consistent_index: u64,
+    /// Whether the crash has left a temporary file beside the database.
+    has_leftover: bool,
 }
 
 impl FoundFiles {
     pub(super) fn read(data: &Path) -> Self {
         let meta = Database::find(data).and_then(|database| Meta::read(&database));
+        let is_temporary = |entry: DirEntry| {
+            let name = entry.file_name();
+            name != "db" && !name.to_string_lossy().ends_with(".snap")
+        };
+        let entries = std::fs::read_dir(data.join("member/snap"));
         Self {
+            has_leftover: entries.into_iter().flatten().flatten().any(is_temporary),
             has_wal: wal_files(&data.join("member/wal")).is_ok_and(|files| !files.is_empty()),
             consistent_index: meta.map_or(0, |meta| meta.consistent_index),
         }
@@ -57,6 +67,23 @@ struct Follower<'a> {
 
 impl Follower<'_> {
     async fn read_at(&mut self, index: u64) -> anyhow::Result<Served> {
+        self.advance_to(index).await?;
+        self.read().await
+    }
+
+    /// Like [`read_at`](Self::read_at), but the member first defragments, which must not change what it serves.
+    async fn defragment_and_read_at(&mut self, index: u64) -> anyhow::Result<Served> {
+        self.advance_to(index).await?;
+        // The read waits until the member has applied and compacted everything.
+        self.read().await?;
+        let request = Request::Maintenance(MaintenanceRequest::Defragment);
+        if let Err(message) = self.leader.serve(ask(&self.session, request)).await?? {
+            bail!("a defragmentation failed: {message}");
+        }
+        self.read().await
+    }
+
+    async fn advance_to(&mut self, index: u64) -> anyhow::Result<()> {
         self.leader.send_until(index).await?;
         while self
             .leader
@@ -69,6 +96,10 @@ impl Follower<'_> {
             }
             tokio::time::sleep(POLL).await;
         }
+        Ok(())
+    }
+
+    async fn read(&mut self) -> anyhow::Result<Served> {
         self.leader
             .serve(Served::read(
                 &self.session,
@@ -148,19 +179,28 @@ impl Restarter<'_> {
         if index >= serving.end {
             return uncompared(Uncompared::Removed);
         }
-        let later = (index + CONTINUATION / 4)
-            .next_multiple_of(CONTINUATION)
-            .min(serving.end - 1);
-        for index in [index]
-            .into_iter()
-            .chain((continues && later > index).then_some(later))
-        {
-            if follower.can_reach(&self.log, index) {
-                restarted.heading_for = Some(index);
-                restarted
-                    .served
-                    .push((index, follower.read_at(index).await?));
-            }
+        restarted.heading_for = Some(index);
+        let served = follower.read_at(index).await?;
+        restarted.served.push((index, served));
+        // A leftover does harm only once its rows are outdated, and the member writes such a file again.
+        let later = if found.has_leftover {
+            serving.end - 1
+        } else if continues {
+            (index + CONTINUATION / 4)
+                .next_multiple_of(CONTINUATION)
+                .min(serving.end - 1)
+        } else {
+            index
+        };
+        if later > index && follower.can_reach(&self.log, later) {
+            restarted.heading_for = Some(later);
+            let served = if found.has_leftover {
+                restarted.defragmented_at = Some(later);
+                follower.defragment_and_read_at(later).await?
+            } else {
+                follower.read_at(later).await?
+            };
+            restarted.served.push((later, served));
         }
         Ok(None)
     }
@@ -249,7 +289,11 @@ pub(super) fn compare(restarted: Restarted, reference: &BTreeMap<u64, Served>) -
         let Some(expected) = reference.get(index) else {
             return StateResult::Uncompared(Uncompared::NoReference);
         };
-        if let Some(mut problem) = served.compare(expected, &format!("At index {index}")) {
+        let mut at = format!("At index {index}");
+        if restarted.defragmented_at == Some(*index) {
+            at += ", after a defragmentation";
+        }
+        if let Some(mut problem) = served.compare(expected, &at) {
             problem.index = Some(*index);
             return StateResult::Bad(problem);
         }

@@ -113,6 +113,8 @@ pub(super) struct Restarted {
     served: Vec<(u64, Served)>,
     /// The position to which the leader was taking it when it stopped.
     heading_for: Option<u64>,
+    /// The position at which it was defragmented.
+    defragmented_at: Option<u64>,
     /// Whether it may have changed its state by itself before it was read.
     is_late: bool,
     /// The result, unless that is up to the comparison.

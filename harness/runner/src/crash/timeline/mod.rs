@@ -24,6 +24,7 @@ use failpoints::disk::{Crash, Metadata};
 pub(super) use self::reader::Reader;
 use super::acknowledged::Acknowledged;
 use super::commits::Commits;
+use super::conf_states::SavedSnapshot;
 use super::history::History;
 use super::promises::Promised;
 use super::restart::problem;
@@ -162,6 +163,7 @@ pub(super) struct Timeline {
     /// The number of messages and responses that were compared with what was durable.
     pub promises: u64,
     pub commits: Commits,
+    pub snapshots: Vec<SavedSnapshot>,
     /// The first breach of each kind of the rules on syncs.
     pub breaches: Vec<Breach>,
     /// The number of renames that were checked against those rules.
@@ -180,6 +182,7 @@ impl Timeline {
             broken: Vec::new(),
             promises: 0,
             commits: Commits::default(),
+            snapshots: Vec::new(),
             breaches: Vec::new(),
             renames: 0,
             members: BTreeMap::new(),

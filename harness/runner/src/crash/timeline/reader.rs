@@ -18,8 +18,9 @@ use crate::cluster::{RecordedProcess, Recordings};
 use crate::crash::FULL_DISK_ADVICE;
 use crate::crash::acknowledged::find_entries;
 use crate::crash::commits::MemberDatabase;
+use crate::crash::conf_states::SavedSnapshot;
 use crate::crash::history::History;
-use crate::crash::log::{ClusterLog, Logs, MemberWal};
+use crate::crash::log::{ClusterLog, Logs, MemberWal, name_of};
 use crate::crash::promises::check_message;
 use crate::crash::raft::{Connection, Message};
 use crate::crash::shapes::{Contents, Names, Transition, shape};
@@ -289,6 +290,7 @@ impl<'a> Reader<'a> {
                 durability
                     .wal
                     .follow(replay, &replayed, at, &mut self.logs)?;
+                self.add_snapshots(durability, index);
                 if replayed.verb != "sync" {
                     durability.unsynced.push((replay.last_change(), at));
                 }
@@ -355,15 +357,34 @@ impl<'a> Reader<'a> {
         let Some(commit) = database.written else {
             return;
         };
-        let process = self.timeline.processes.len();
+        let state = self.kill_after(operation);
         // A cluster that has lost unsynced entries uses their indexes again.
-        let scope = if self.never_syncs { process } else { 0 };
-        let state = State {
-            process,
+        let scope = if self.never_syncs { state.process } else { 0 };
+        self.timeline.commits.add(scope, commit, state);
+    }
+
+    /// Adds the snapshots that an operation of the current process has saved.
+    fn add_snapshots(&mut self, durability: &mut Durability, operation: usize) {
+        let applied = durability.database.written.map_or(0, |it| it.index);
+        for (index, members) in std::mem::take(&mut durability.wal.snapshots) {
+            // While a member replays its WAL, it has the members of its database, which can be ahead.
+            if applied <= index && !self.never_syncs {
+                let state = self.kill_after(operation);
+                self.timeline.snapshots.push(SavedSnapshot {
+                    state,
+                    index,
+                    members,
+                });
+            }
+        }
+    }
+
+    fn kill_after(&self, operation: usize) -> State {
+        State {
+            process: self.timeline.processes.len(),
             operation,
             crash: Crash::Kill,
-        };
-        self.timeline.commits.add(scope, commit, state);
+        }
     }
 
     /// The files that a process finds count as durable for its acknowledgements. Restarts show whether they were.
@@ -458,10 +479,7 @@ impl<'a> Reader<'a> {
             return;
         }
         timeline.promises += 1;
-        let name_of = |id| {
-            let known = self.logs.ids.iter().find(|(_, ids)| ids.member == id);
-            known.map_or_else(|| format!("{id:x}"), |(name, _)| name.clone())
-        };
+        let name_of = |id| name_of(&self.logs.ids, id);
         if let Some(problem) = check_message(name, at, message, wal.durable, name_of) {
             let state = State {
                 process: timeline.processes.len(),
