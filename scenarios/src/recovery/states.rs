@@ -152,7 +152,7 @@ pub(super) const STATES: &[StateKind] = &[
             do = "request", target = "$via", call = "KV/Txn", request.success = [$put(e$n 40$n)]"#,
         leader_probe: r#"
             do = "request", target = "$via", call = "KV/Range", request = { key.text = "e$newer" }, response = { count = 0 }, within = "40 s"
-            do = "request", target = "$via", call = "Lease/LeaseTimeToLive", request = { ID = 40$newer }, response = { TTL = -1 }"#,
+            do = "request", target = "$via", call = "Lease/LeaseKeepAlive", request = { ID = 40$newer }, response = { TTL = 0 }"#,
         is_extended: true,
         ..DEFAULT
     },
