@@ -198,9 +198,18 @@ fn bounds<'o>(run: &Run<'_>, options: &Options<'o>) -> linearizable::Options<'o>
     }
 }
 
+/// The search's budget in a run that has lost a lease. The run then has a violation already, and to prove once more that no
+/// expiry explains the missing keys, the search would have to try every order of the expiries that are possible.
+const STEPS_AFTER_LOST_LEASE: u64 = 200_000;
+const STEPS_PER_OPERATION: u64 = 20;
+
 /// The checks' own reports, and whether only a write that a long run no longer tracks can explain the history.
 fn run_every_check(run: &mut Run<'_>, options: &Options<'_>) -> (Vec<CheckReport>, bool) {
-    let bounds = bounds(run, options);
+    let mut bounds = bounds(run, options);
+    if checks::has_lost_lease(run) {
+        let steps = STEPS_AFTER_LOST_LEASE + STEPS_PER_OPERATION * run.ops.len() as u64;
+        bounds.steps_max = bounds.steps_max.min(steps);
+    }
     let mut details = Details::default();
     let mut check_order = |run: &Run<'_>| {
         let report;

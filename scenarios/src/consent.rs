@@ -7,7 +7,7 @@ use crate::plan::{Action, Plan, PlantedBy};
 use crate::releases::{PREVIOUS, UNDER_TEST};
 
 /// Environment variables that only tune the Go runtime.
-const RUNTIME: [&str; 2] = ["GOGC", "GOMAXPROCS"];
+const RUNTIME: [&str; 3] = ["GOGC", "GOMAXPROCS", "GOMEMLIMIT"];
 
 impl Plan {
     /// The parts of the plan that the user must approve, verbatim: stores that are commands or paths, restore tools,

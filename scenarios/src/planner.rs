@@ -340,9 +340,7 @@ impl GeneratedPlan {
         if let Some(field) = limits {
             plan.limits = crate::limits::read(&mut f, &field, &plan);
         }
-        if plan.has_delays() {
-            plan.add_delay_environment();
-        }
+        plan.add_delay_environment();
         Self { plan, about, draft }
     }
 

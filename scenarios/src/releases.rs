@@ -3,7 +3,7 @@
 use semver::Version;
 
 use crate::bugs;
-use crate::plan::{Action, Plan};
+use crate::plan::{Action, Plan, Target};
 use crate::stores::pin::{StoreKind, StorePin};
 
 /// The first minor release that supports downgrading.
@@ -139,26 +139,54 @@ impl Plan {
     /// Returns an error message if etcd does not support one of the plan's upgrades or downgrades.
     pub fn leap(&self) -> Option<String> {
         let minor = |release: &Version| (release.major, release.minor);
-        let mut steps = self.steps.iter();
-        let asks = steps.any(|step| matches!(step.action, Action::Downgrade { .. }));
-        let releases = self.releases();
-        releases.windows(2).find_map(|pair| {
-            let (from, to) = (&pair[0], &pair[1]);
-            let why = if from.major != to.major || from.minor.abs_diff(to.minor) > 1 {
-                "a cluster can change by only one minor release at a time"
-            } else if minor(to) >= minor(from) {
-                return None;
-            } else if minor(from) < FIRST_WITH_DOWNGRADE {
-                "this release does not support downgrades"
-            } else if !asks {
-                "an older minor release needs a downgrade step, as in the scenario downgrade"
-            } else {
-                return None;
+        // The cluster's version rises only once all members run a newer release. Until then, they can be rolled back.
+        let mut cluster = self.store.release()?;
+        let mut previous = cluster.clone();
+        let mut upgraded = Vec::new();
+        let mut is_downgrading = false;
+        for step in &self.steps {
+            is_downgrading |= matches!(step.action, Action::Downgrade { .. });
+            let Action::Swap { store, target, .. } = &step.action else {
+                continue;
             };
-            Some(format!(
-                "{why}: cannot go from {from} to {to}; choose others with --releases"
-            ))
-        })
+            let pin = self.swaps.iter().find(|pin| pin.spec == *store);
+            let Some(to) = pin.and_then(StorePin::release) else {
+                continue;
+            };
+            let from = std::mem::replace(&mut previous, to.clone());
+            let why = if from.major != to.major || from.minor.abs_diff(to.minor) > 1 {
+                "a cluster can change by only one minor release at a time; name the releases in between, in the scenario or with --releases"
+            } else if minor(&to) >= minor(&cluster) {
+                upgraded.retain(|other| *other != target);
+                if minor(&to) > minor(&cluster) {
+                    upgraded.push(target);
+                }
+                if self.count_members(&upgraded) >= self.cluster.members {
+                    cluster = to;
+                    upgraded.clear();
+                }
+                continue;
+            } else if minor(&cluster) < FIRST_WITH_DOWNGRADE {
+                "this release does not support downgrades"
+            } else if !is_downgrading {
+                "once all members have run a release, an older minor release needs a downgrade step first, as in the scenario downgrade"
+            } else {
+                cluster = to;
+                continue;
+            };
+            return Some(format!("cannot go from {from} to {to}: {why}"));
+        }
+        None
+    }
+
+    /// The most members that these targets can name.
+    fn count_members(&self, targets: &[&Target]) -> u32 {
+        let count = |target: &&Target| match target {
+            Target::All => self.cluster.members,
+            Target::AllBut(_) | Target::AllButBound(_) => self.cluster.members.saturating_sub(1),
+            _ => 1,
+        };
+        targets.iter().map(count).sum()
     }
 }
 
@@ -251,6 +279,37 @@ mod tests {
         assert!(leap("3.5.36", &["3.4.23"]).contains("does not support downgrades"));
         let unasked = through("upgrade", "3.7.4", &["3.6.17"]).leap();
         assert!(unasked.unwrap().contains("needs a downgrade step"));
+    }
+
+    #[test]
+    fn a_member_can_be_rolled_back_until_all_are_upgraded() {
+        let leap = |upgraded: &[&str], last: &str| {
+            let swap = |target, version| {
+                format!("{{ do = 'swap', target = '{target}', store = 'etcd@{version}' }},")
+            };
+            let steps: String = upgraded
+                .iter()
+                .map(|target| swap(target, "3.7.4"))
+                .collect();
+            let text = format!(
+                "name = 's'\ntitle = 's'\nstep = [{steps}{}{last}]",
+                swap(&"m1", "3.6.17")
+            );
+            let scenario = crate::Scenario::parse("s.toml", &text).unwrap();
+            let pinned = through("downgrade", "3.6.17", &["3.7.4", "3.6.17"]);
+            let steps = plan(&scenario, 1, &Overrides::default()).unwrap().steps;
+            Plan { steps, ..pinned }.leap()
+        };
+        assert_eq!(leap(&["m1", "m2"], ""), None);
+        for upgraded in [&["m1", "m2", "m3"][..], &["all"]] {
+            for last in ["", "{ do = 'downgrade', store = 'etcd@3.6.17' }"] {
+                assert!(
+                    leap(upgraded, last)
+                        .unwrap()
+                        .contains("needs a downgrade step first")
+                );
+            }
+        }
     }
 
     #[test]

@@ -109,6 +109,71 @@ fn the_choices_of_every_seed_are_valid_and_end_with_a_restart(extent: Extent) {
 }
 sweep!(the_choices_of_every_seed_are_valid_and_end_with_a_restart);
 
+/// Otherwise every run whose seed has that choice would leave it out.
+fn each_choice_is_valid_by_itself(extent: Extent) {
+    let mut invalid = BTreeSet::new();
+    let mut turn = 0;
+    for (index, nemesis) in nemeses().iter().enumerate() {
+        let workload = &workloads()[index % workloads().len()];
+        let combination = Combination::new(&[nemesis], workload);
+        let failpoints = ["brandNew".to_owned()];
+        let support = support(&|_| true, &failpoints);
+        for choice in combination.possible_choices() {
+            turn += 1;
+            let members = [1, 3, 5][turn as usize / 7 % 3];
+            if turn % extent.count(7, 1) != 0 || combination.why_unfit(&support, members).is_some()
+            {
+                continue;
+            }
+            let swarm = Swarm::new(turn, members, vec![choice]);
+            let scenario = combination.scenario_with(&support, &swarm);
+            if let Err(error) = scenario.and_then(|it| plan(&it, turn, &Overrides::default())) {
+                invalid.insert(format!(
+                    "{combination}, {members} members, {}: {error}",
+                    swarm.names()
+                ));
+            }
+        }
+    }
+    assert!(invalid.is_empty(), "{invalid:#?}");
+}
+sweep!(each_choice_is_valid_by_itself);
+
+#[test]
+fn a_long_hold_stops_one_thread_or_the_plan_says_otherwise() {
+    let plan_with = |fields: &str| {
+        let step = "{ do = 'arm', target = 'm1', fault = 'f', stage = 'before-rename', act = 'hold', for = '6 s' }";
+        let text = format!("name = 's'\ntitle = 's'\nstep = [{step}]\n{fields}");
+        plan(
+            &Scenario::parse("s.toml", &text).unwrap(),
+            1,
+            &Overrides::default(),
+        )
+        .unwrap()
+    };
+    let plain = plan_with("");
+    assert_eq!(
+        plain.cluster.env,
+        ["GOMAXPROCS=8", "GOGC=off", "GOMEMLIMIT=2GiB"]
+    );
+    assert!(plain.left_out().is_empty() && plain.needs_consent().is_empty());
+    let own = plan_with("cluster.env = ['GOGC=50']");
+    assert!(own.left_out()[0].contains("can stop the whole member"));
+}
+
+#[test]
+fn a_plan_without_its_delays_keeps_its_steps_and_is_valid() {
+    let delayed = varied_plan("pause-under-leases", 1, 3, Some("method:delays"));
+    let mut plan = delayed.clone();
+    plan.omit_delays("why");
+    let plan = Plan::from_toml("plan.toml", &plan.to_toml()).unwrap();
+    assert_eq!(plan.left_out(), ["delayed threads (why)"]);
+    assert!(
+        matches!(&plan.steps[0].action, Action::DelayThreads(step) if step.functions.is_empty())
+    );
+    assert_eq!(plan.steps[1..], delayed.steps[1..]);
+}
+
 #[test]
 fn auth_grants_and_revokes_a_permission_under_every_nemesis() {
     let names = nemeses().iter().map(|nemesis| (nemesis.name, 3));

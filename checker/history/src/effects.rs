@@ -4,6 +4,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{DefectSymptom, StepResult, StoredRevisions};
 
+/// How many revocations of expired leases etcd proposes at a time (`maxPendingRevokes`).
+#[doc(hidden)]
+pub const PENDING_REVOCATIONS_MAX: usize = 16;
+
 /// Something that happened to one member, or that it was asked to do.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -121,6 +125,12 @@ pub enum EffectKind {
     },
     /// The member's process has `--unsafe-no-fsync`, whether or not the plan passes it.
     SkipsFsync,
+    /// [`PENDING_REVOCATIONS_MAX`] revocations of expired leases timed out together.
+    TimedOutRevocations,
+    /// The run left out a part of its plan, which is described as `what (why)`. The member is empty.
+    LeftOut {
+        part: String,
+    },
 
     /// An effect of a newer format.
     #[serde(other)]

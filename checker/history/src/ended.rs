@@ -310,6 +310,21 @@ pub struct NoExit {
     pub obstacle: Option<ExitObstacle>,
 }
 
+impl ExitObstacle {
+    /// A clause about the member.
+    #[doc(hidden)]
+    pub fn describe(self) -> &'static str {
+        match self {
+            Self::Unaware => "it had not learned of its removal",
+            Self::Paused => "it was paused",
+            Self::Network => "it could not reach all of its peers",
+            Self::ArmedFault => "a fault was armed in its process",
+            Self::Machine => "the machine was too slow",
+            Self::SlowFsync => "the plan delayed its fsync calls",
+        }
+    }
+}
+
 /// The reason why a removed member could not exit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -68,7 +68,7 @@ pub use crash_states::{
 pub use damage::{FileChange, FileEvent};
 pub use defects::DefectSymptom;
 pub use duration::parse_duration;
-pub use effects::{Effect, EffectKind};
+pub use effects::{Effect, EffectKind, PENDING_REVOCATIONS_MAX};
 pub use ended::{
     Cause, ExitObstacle, How, NoExit, ProcessEvent, ProcessEventKind, is_fatal_line, is_panic_line,
 };
@@ -141,7 +141,7 @@ pub const SCHEMA_MAJOR: u32 = 1;
 ///   crash's `in_power_cycle` in the story's `guarantees`.
 /// * 1.17: the purpose `comparison`, and shapes, wrong commits and missing syncs in the record of crash
 ///   states. A crash's lines are separated from the log lines that interrupted them. `exhausted` has the `pid` 0 if
-///   another store responded at a member's address.
+///   another store responded at a member's address. The effects `timed_out_revocations` and `left_out`.
 ///
 /// `plan.toml` has its own version. It has rounds from 1.5, `under_test` and `limits` from 1.7, `more_rounds` from 1.8,
 /// and crash states from 1.9. From 1.10 it has the event `writes`, `delay_threads`, `restore_options`,

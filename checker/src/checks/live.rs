@@ -11,8 +11,8 @@
 //! With auth on, a probe is sent only after a login. A voter that serves no login has therefore failed its probes. One
 //! that rejects the password has not been tested.
 //!
-//! A member is not judged if the plan causes it to reject requests ([`refusal`]) or never restarted it. While any
-//! member is starved of CPU time, a missed deadline proves nothing.
+//! A member is not judged if the plan causes it to reject requests ([`refusal`]) or never restarted it. If it is
+//! starved of CPU time, or waits for a member that is, a missed deadline proves nothing.
 //!
 //! The limit is wall-clock time. A member is starved if its threads waited for a CPU for three quarters of that time,
 //! and ran for less than an eighth of it.
@@ -30,6 +30,7 @@ use crate::history::{
     Asked, EffectKind, ErrorOrigin, HangStage, MaintenanceRequest, ObservationRecord, Outcome,
     Phase, ProcessEventKind, Purpose, Request, Response, time_allowance,
 };
+use crate::known::leader_before;
 use crate::run::{Class, OptionalRule, Run, class_of, error_text};
 use crate::verdict::{Finding, FindingKind};
 
@@ -158,14 +159,18 @@ fn is_serializable(asked: &Asked) -> bool {
     matches!(&asked.request, Request::Range(range) if range.serializable)
 }
 
-/// The harness's logins on a voter during the liveness phase, if the voter neither accepted nor rejected any of them.
-fn unserved_logins<'a>(run: &Run<'a>, voter: &str, began: u64) -> Vec<&'a Asked> {
+/// The harness's logins on a voter during the liveness phase.
+fn logins<'a>(run: &Run<'a>, voter: &str, began: u64) -> Vec<&'a Asked> {
     let phase = began.max(run.segment_start())..next_phase(run).unwrap_or(u64::MAX);
-    let logins: Vec<_> = run
-        .asked_for(Purpose::Watchdog)
+    run.asked_for(Purpose::Watchdog)
         .filter(|asked| asked.member == voter && phase.contains(&asked.at))
         .filter(|asked| matches!(asked.request, Request::Authenticate { .. }))
-        .collect();
+        .collect()
+}
+
+/// Those logins, if the voter neither accepted nor rejected any of them.
+fn unserved_logins<'a>(run: &Run<'a>, voter: &str, began: u64) -> Vec<&'a Asked> {
+    let logins = logins(run, voter, began);
     if logins.iter().all(|login| is_unavailable(&login.outcome)) {
         logins
     } else {
@@ -223,7 +228,17 @@ fn serves(
         return Some(refused.until);
     }
     let Some(last) = asks.last() else {
-        let title = format!("whether {voter} serves a {what} was not tested");
+        let mut title = format!("whether {voter} serves a {what} was not tested");
+        let logins = logins(run, voter, began);
+        if let Some(login) = logins
+            .last()
+            .filter(|login| login.outcome.response().is_none())
+        {
+            title += &format!(
+                ", since it rejected the login: {}",
+                error_text(&login.outcome)
+            );
+        }
         findings.inconclusive(Finding::new(title, vec![]).about(&[voter]));
         return None;
     };
@@ -318,17 +333,25 @@ fn serves(
     served.map(|late| late.until)
 }
 
-/// Adds a finding for a missed liveness deadline. The finding is inconclusive if any member was starved of CPU time,
-/// since members depend on each other.
+/// Adds a finding for a missed liveness deadline. The finding is inconclusive if its member was starved of CPU time, or one that
+/// it had to wait for: the leader, if it had to catch up, and any member, if the cluster served no write at all.
 fn too_slow(run: &Run<'_>, kind: FindingKind, mut finding: Finding, findings: &mut Findings) {
-    let mut observations = run.recorded.observations.list.iter();
-    let starved = observations.find_map(|record| match record {
-        ObservationRecord::Starved { members, .. } => Some(members),
-        _ => None,
-    });
-    let Some(starved) = starved else {
-        return findings.add_violation(kind, finding);
+    let mut writes = run.asked_for(Purpose::LivenessWrite);
+    let is_cluster_serving = writes.any(|write| write.outcome.response().is_some());
+    let is_to_blame = |member: &&String| {
+        !is_cluster_serving
+            || finding.members.contains(member)
+            || kind != FindingKind::Unserved && leader_before(run, &finding) == Some(member)
     };
+    let mut starved = Vec::new();
+    for record in &run.recorded.observations.list {
+        if let ObservationRecord::Starved { members, .. } = record {
+            starved.extend(members.iter().filter(is_to_blame));
+        }
+    }
+    if starved.is_empty() {
+        return findings.add_violation(kind, finding);
+    }
     finding.title = format!(
         "the machine gave {} too little processor time to judge liveness: {}",
         and(starved),

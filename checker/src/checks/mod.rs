@@ -31,7 +31,7 @@ mod served;
 #[doc(hidden)]
 pub use self::converges::why_removed_members_are_uncompared;
 use self::findings::Findings;
-pub(crate) use self::lease::{CarriedLeases, find_early_expiry};
+pub(crate) use self::lease::{CarriedLeases, find_early_expiry, has_lost_lease};
 pub(crate) use self::locks::CarriedLocks;
 pub(crate) use self::permitted::may_forbid_only_reads;
 pub(crate) use self::process_stays_up::describe_status;

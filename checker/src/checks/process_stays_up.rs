@@ -158,11 +158,6 @@ fn judge_removals(run: &Run<'_>, findings: &mut Findings) -> Vec<String> {
         };
         let NoExit { at, member, .. } = no_exit;
         let excuse = match no_exit.obstacle {
-            Some(ExitObstacle::Unaware) => "it had not learned of its removal",
-            Some(ExitObstacle::Paused) => "it was paused",
-            Some(ExitObstacle::Network) => "it could not reach all of its peers",
-            Some(ExitObstacle::ArmedFault) => "a fault was armed in its process",
-            Some(ExitObstacle::Machine) => "the machine was too slow",
             Some(ExitObstacle::SlowFsync) => {
                 let finding = did_not_exit(no_exit).because("The plan delayed its fsync calls.");
                 findings.add_violation(Rule::new(FindingKind::NoExit, "slow-fsync", ""), finding);
@@ -172,6 +167,7 @@ fn judge_removals(run: &Run<'_>, findings: &mut Findings) -> Vec<String> {
                 findings.add_violation(FindingKind::NoExit, did_not_exit(no_exit));
                 continue;
             }
+            Some(obstacle) => obstacle.describe(),
         };
         let title = format!("{member} did not exit after its removal and was killed: {excuse}");
         findings.remark(Finding::new(&title, vec![]).about(&[member]).seen(*at));

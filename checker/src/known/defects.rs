@@ -146,7 +146,7 @@ pub(super) fn own_error(bug: &KnownBug) -> Option<&'static str> {
 }
 
 /// When a member last loaded its state into memory: at its start, or from a snapshot.
-fn last_load(run: &Run<'_>, member: &str, before: u64) -> u64 {
+pub(super) fn last_load(run: &Run<'_>, member: &str, before: u64) -> u64 {
     let snapshots = all_effects(run)
         .iter()
         .filter(|effect| effect.effect == EffectKind::ReceivedSnapshot && effect.member == member);

@@ -127,9 +127,12 @@ pub(super) fn every_member(run: &Run<'_>) -> Names {
 
 /// The last member that was seen to lead before a finding.
 pub(crate) fn leader_before<'a>(run: &Run<'a>, finding: &Finding) -> Option<&'a str> {
-    let earlier = run
-        .leaders()
-        .filter(|status| finding.at.is_none_or(|at| status.call <= at));
+    leader_at(run, finding.at.unwrap_or(u64::MAX))
+}
+
+/// The last member that was seen to lead by this time.
+pub(super) fn leader_at<'a>(run: &Run<'a>, time: u64) -> Option<&'a str> {
+    let earlier = run.leaders().filter(|status| status.call <= time);
     Some(earlier.max_by_key(|status| status.call)?.member)
 }
 

@@ -169,7 +169,7 @@ preconditions! {
         = membership::learner_with_auth, kind: Event, crash: Never, carries: Common;
     DeniedOnStream "denied-on-stream" "a watch on the same stream was denied permission, by a response with the ID of the finding's watch"
         = watches::denied_on_stream, kind: Event, crash: Never, carries: Common;
-    RenewedAtDeadline "renewed-at-deadline" "the finding cites a successful renewal, and that one or an earlier one was in flight at the lease's deadline"
+    RenewedAtDeadline "renewed-at-deadline" "the finding cites a successful renewal, and that one or an earlier one was in flight at the lease's deadline; one that timed out counts only if its member or the leader was stalled then"
         = renewed_at_deadline, kind: Event, crash: Never, carries: Common;
     ReceivedSnapshot "received-snapshot" "a faulty member received a snapshot from its leader"
         = snapshots::received_snapshot, kind: Event, crash: Never, carries: Common;
@@ -269,13 +269,13 @@ preconditions! {
         = snapshots::deleted_snapshot, kind: Event, crash: Never, carries: Common;
     SavedOlderSnapshot "saved-older-snapshot" "in a faulty member's WAL, the snapshot that its crash message names follows a newer one"
         = snapshots::saved_older_snapshot, kind: Event, crash: Never, carries: Common;
-    DeposedInStall "deposed-in-stall" "a faulty member was deposed while a pause, a hold or a disk fault stalled it, and knew its successor for at most two seconds"
+    DeposedInStall "deposed-in-stall" "a faulty member was deposed while a pause, a hold or a disk fault stalled it, and knew its successor for at most two seconds when it queued the revocation; a longer wait needs 16 timed-out revocations in its log"
         = stalls::deposed_in_stall, kind: Event, crash: Never, carries: Common;
     CanceledAsCompacted "canceled-as-compacted" "the finding is about the cancellation of a watch as compacted; later preconditions count from the watch's start"
         = watches::canceled_as_compacted, kind: Event, crash: Never, carries: Common;
     OwnRequests "own-requests" "the run is a hunt, has clients other than gauntlet's traffic, or has a request step"
         = own_requests, kind: Confirmation, crash: Never, carries: Common;
-    ReadDuringPermissionChange "read-during-permission-change" "a user's read through a faulty member overlapped a change of permissions, and that member has not since restarted or received a snapshot"
+    ReadDuringPermissionChange "read-during-permission-change" "a user's read through a faulty member overlapped a change of permissions, that member has not since restarted or received a snapshot, and it never both accepted and denied a user's writes under one revoked permission"
         = permission_race::read_during_permission_change, kind: Event, crash: Never, carries: Common;
     LostInstallation "lost-installation" "a crash state lacks the rename with which the database of a received snapshot replaced the old one"
         = power_loss::lost_installation, kind: Event, crash: Never, carries: Common;

@@ -127,6 +127,8 @@ pub enum DiskSymptom {
     JoinsWithAuth,
     /// A repair would restore a snapshot.
     Restored,
+    /// A member cannot start, and its database lacks only entries that list alarms.
+    LacksAlarmLists,
 }
 
 #[cfg(test)]

@@ -20,6 +20,12 @@ pub(crate) const SECOND: u64 = 1_000_000_000;
 /// How many of a lease's next renewals are searched for one that was in flight.
 const IN_FLIGHT_MAX: usize = 64;
 
+/// How long etcd waits for a proposal (`ReqTimeout`). It retries a failed revocation after the same time.
+pub(crate) fn request_timeout_ns(election_seconds: u64) -> u64 {
+    let seconds = election_seconds.saturating_mul(2).saturating_add(5);
+    seconds.saturating_mul(SECOND)
+}
+
 pub(crate) type Leases<'a> = BTreeMap<i64, Lease<'a>>;
 
 /// The history of one lease ID, which can be granted again after a revocation or expiry.
@@ -322,7 +328,6 @@ fn add_boundaries<'a>(run: &'a Run<'a>, leases: &mut Leases<'a>) {
 /// Collects the responses that prove that a lease still existed. A remaining TTL in a TimeToLive response is not proof,
 /// because a deposed leader may report it.
 fn add_sightings<'a>(run: &'a Run<'a>, leases: &mut Leases<'a>) {
-    let mut barrier: Option<&Op<'_>> = None;
     for op in run.ops.iter().filter(|op| !run.left_out.contains(op.id)) {
         let mut add = |id: i64, at: u64| {
             if let Some(lease) = leases.get_mut(&id) {
@@ -334,28 +339,19 @@ fn add_sightings<'a>(run: &'a Run<'a>, leases: &mut Leases<'a>) {
             | (Request::LeaseKeepAlive { id }, Some(Response::LeaseKeepAlive { ttl: 1.., .. })) => {
                 add(*id, op.call);
             }
-            (Request::Put(put), Some(_)) => {
-                if put.lease != 0 {
-                    add(put.lease, op.call);
-                }
-                if op.purpose == Some(Purpose::WindDown) {
-                    barrier = Some(op);
-                }
-            }
+            (Request::Put(put), Some(_)) if put.lease != 0 => add(put.lease, op.call),
             (Request::Range(range), Some(Response::Range(response)))
                 if !range.serializable && range.revision <= 0 =>
             {
                 let leased = response.kvs.iter().filter(|kv| kv.lease != 0);
                 leased.for_each(|kv| add(kv.lease, op.call));
             }
-            // A member lists leases from its local state, which includes the last put that it acknowledged.
-            (Request::LeaseList, Some(Response::Leases { leases: listed, .. })) => {
-                let is_before = |put: &&Op<'_>| put.member == op.member && put.latest() <= op.call;
-                let Some(put) = barrier.filter(is_before) else {
-                    continue;
-                };
-                let ids = listed.iter().map(|id| u64::from_str_radix(id, 16));
-                ids.flatten().for_each(|id| add(id as i64, put.call));
+            // A member lists leases from its local state, which is as new as its last linearizable response.
+            (Request::LeaseList, Some(_)) => {
+                let window = run.local_windows().window(op);
+                if window.applied.is_some() {
+                    listed(op).for_each(|id| add(id, window.from));
+                }
             }
             _ => {}
         }

@@ -550,3 +550,47 @@ fn a_certificate_is_outdated_only_by_a_concurrent_change() {
         assert_eq!(kinds_in(&sim.records(), conformance), expected);
     }
 }
+
+#[test]
+fn a_token_does_not_outlive_a_change_of_its_password() {
+    fn log_in(sim: &mut Sim) {
+        let login = Request::Authenticate {
+            user: "alice".into(),
+            password: "secret".into(),
+        };
+        sim.client("m1", None, login, &[], End::Ok);
+    }
+    fn set_password(sim: &mut Sim, member: &str, user: &str, end: End) {
+        let change = Request::Auth(A::UserChangePassword {
+            user: user.into(),
+            password: "secret".into(),
+        });
+        sim.ask(Purpose::Nemesis, 0, member, Some("root"), change, end);
+    }
+    type Steps = fn(&mut Sim);
+    let cases: [(Steps, _); 5] = [
+        (
+            |sim| set_password(sim, "m1", "alice", End::Ok),
+            "auth-accepted",
+        ),
+        (|sim| set_password(sim, "m1", "root", End::Ok), ""),
+        (|sim| set_password(sim, "m1", "alice", End::Timeout), ""),
+        // m1 may not have applied it.
+        (|sim| set_password(sim, "m2", "alice", End::Ok), ""),
+        (
+            |sim| {
+                set_password(sim, "m1", "alice", End::Ok);
+                log_in(sim);
+            },
+            "",
+        ),
+    ];
+    for (index, (between, expected)) in cases.into_iter().enumerate() {
+        let found = kinds(|sim| {
+            log_in(sim);
+            between(sim);
+            send(sim, "alice", Request::Range(read("a")), End::Ok);
+        });
+        assert_eq!(found, expected, "case {index}");
+    }
+}

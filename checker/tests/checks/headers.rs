@@ -1,4 +1,5 @@
 use checker::history::ProcessEventKind::{Signalled, Started};
+use checker::history::{MaintenanceRequest, Request};
 use checker::run::{About, Conformance, Recorded, Run};
 use checker::verdict::Verdict::{Holds, NotRun, Violated};
 use checker::verdict::{CheckReport, Guarantee};
@@ -144,6 +145,10 @@ fn each_impossible_status_field_is_reported() {
         (json!({"db_size": 8193}), "status db_size"),
         (json!({"db_size_in_use": 16384}), "status db_size_in_use"),
         (json!({"db_size_quota": 5}), "status db_size_quota"),
+        (
+            json!({"db_size_quota": 2_i64 << 30}),
+            "status db_size_quota",
+        ),
         (json!({"downgrade_to": "3.6.0"}), "status downgrade_to"),
     ] {
         let records = surround(|sim| status(sim, "m2", &change));
@@ -168,6 +173,15 @@ fn status_may_be_stale_and_is_not_atomic() {
             "m2",
             &json!({"raft_applied_index": "14", "db_size": 4096, "db_size_in_use": 8192, "db_size_quota": 65536}),
         );
+    }));
+}
+
+#[test]
+fn a_defragmentation_can_come_between_the_two_sizes() {
+    assert_holds(&surround(|sim| {
+        let defragment = Request::Maintenance(MaintenanceRequest::Defragment);
+        sim.invoke("m2", None, defragment);
+        status(sim, "m2", &json!({"db_size_in_use": 16384}));
     }));
 }
 

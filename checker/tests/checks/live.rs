@@ -107,21 +107,23 @@ fn a_hang_is_a_violation_even_if_liveness_was_never_probed() {
     }
 }
 
-fn starved(mut recorded: Recorded) -> Recorded {
-    let members = vec!["m1".into()];
+fn starved(member: &str, mut recorded: Recorded) -> Recorded {
+    let members = vec![member.into()];
     let starved = ObservationRecord::Starved { at: 1, members };
     recorded.observations.list.push(starved);
     recorded
 }
 
 #[test]
-fn late_response_is_inconclusive_if_a_member_was_starved_of_cpu() {
-    let run = |after_s| starved(slow("m2", Purpose::LivenessWrite, after_s, 40));
+fn late_response_is_inconclusive_only_if_its_member_was_starved_of_cpu() {
+    let run = |after_s| starved("m2", slow("m2", Purpose::LivenessWrite, after_s, 40));
+    let other = starved("m1", slow("m2", Purpose::LivenessWrite, 99, 40));
+    expect(&other, Live, Violated);
     expect(&run(20), Live, Holds);
     for after_s in [33, 99] {
         says(
             &expect(&run(after_s), Live, Inconclusive),
-            &["gave m1 too little processor time", "m2 served no write"],
+            &["gave m2 too little processor time", "m2 served no write"],
         );
     }
 }
@@ -147,7 +149,7 @@ fn unexpected_exit_violates_liveness_without_waiting_for_the_limit() {
     };
     let gone = expect(&ended(&["m2"], false), Live, Violated);
     says(&gone, &["m2 served no write", "exited unexpectedly"]);
-    expect(&starved(ended(&["m2"], false)), Live, Violated);
+    expect(&starved("m2", ended(&["m2"], false)), Live, Violated);
     expect(&ended(&["m2"], true), Live, Inconclusive);
     let most = expect(&ended(&["m2", "m3"], false), Live, Violated);
     says(&most, &["m2 served no write"]);
@@ -230,7 +232,7 @@ fn a_member_that_does_not_catch_up_is_named() {
         &["m3 had not caught up", "up to 3", "the leader up to 12"],
     );
     expect(&lag(5), Live, Inconclusive);
-    expect(&starved(lag(30)), Live, Inconclusive);
+    expect(&starved("m1", lag(30)), Live, Inconclusive);
 }
 
 const FULL: (i32, &str) = (8, "etcdserver: mvcc: database space exceeded");
@@ -370,7 +372,7 @@ fn voter_that_serves_no_login_violates_liveness() {
                 &expect(&recorded, Live, Violated),
                 &["m2 served no write", "at the login"],
             );
-            expect(&starved(recorded), Live, Inconclusive);
+            expect(&starved("m1", recorded), Live, Inconclusive);
         }
     }
 }

@@ -379,12 +379,21 @@ impl Wal {
         match record.r#type {
             ENTRY => decode_entry(data).is_some_and(|entry| entry.index > self.last() + 1),
             STATE => {
-                storagepb::HardState::decode(data).is_ok_and(|state| state.commit > self.last())
+                storagepb::HardState::decode(data).is_ok_and(|state| self.lacks_commit(&state))
             }
-            SNAPSHOT => storagepb::SnapshotMark::decode(data)
-                .is_ok_and(|mark| mark.index > 0 && self.term_at(mark.index) != Some(mark.term)),
+            SNAPSHOT => {
+                storagepb::SnapshotMark::decode(data).is_ok_and(|mark| self.lacks_snapshot(&mark))
+            }
             _ => false,
         }
+    }
+
+    fn lacks_commit(&self, state: &storagepb::HardState) -> bool {
+        state.commit > self.last()
+    }
+
+    fn lacks_snapshot(&self, mark: &storagepb::SnapshotMark) -> bool {
+        mark.index > 0 && self.term_at(mark.index) != Some(mark.term)
     }
 
     /// Updates the WAL's state with one record. Returns `None` if the record cannot be decoded.
@@ -403,7 +412,7 @@ impl Wal {
             ENTRY => self.add_entry(decode_entry(data)?, file, offset),
             STATE => {
                 let state = storagepb::HardState::decode(data).ok()?;
-                if self.is_after_gap(record) {
+                if self.lacks_commit(&state) {
                     self.note_gap(state.commit);
                 }
                 (self.term, self.vote, self.commit) = (state.term, state.vote, state.commit);
@@ -412,8 +421,9 @@ impl Wal {
                 }
             }
             SNAPSHOT => {
-                let storagepb::SnapshotMark { index, term } = prost::Message::decode(data).ok()?;
-                if self.is_after_gap(record) {
+                let mark = storagepb::SnapshotMark::decode(data).ok()?;
+                let storagepb::SnapshotMark { index, term } = mark;
+                if self.lacks_snapshot(&mark) {
                     self.note_gap(index);
                 }
                 self.snapshots.push(SnapshotRecord { index, term });

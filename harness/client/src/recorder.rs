@@ -382,6 +382,14 @@ impl Recorder {
         .await
     }
 
+    /// Records that the run leaves out a part of its plan, which the result then lists as not covered.
+    #[doc(hidden)]
+    pub async fn note_left_out(&self, what: &str, why: &str) -> Result<(), RecorderGone> {
+        let part = format!("{what} ({why})");
+        let effect = Effect::new(self.clock.now(), "", EffectKind::LeftOut { part });
+        self.observe(ObservationRecord::Effect(effect)).await
+    }
+
     /// Sends one of the harness's own requests through `call`, and records it with its response.
     pub async fn ask<F>(
         &self,

@@ -143,27 +143,28 @@ fn job_with_listed_failure(is_rare: bool, failures: usize) -> (Gauntlet, i32, St
     std::fs::write(dir.join("known.toml"), known).unwrap();
     let (code, printed) = job(&gauntlet, &["mine.toml", "--known", "known.toml"]);
     let results: Value = serde_json::from_str(&text(&dir.join("runs/results.json"))).unwrap();
-    let runs = results["cells"][0]["runs"].as_array().unwrap().len();
-    (gauntlet, code, printed, runs)
+    let runs = results["cells"][0]["runs"].as_array().unwrap();
+    assert!(runs.iter().all(|run| run["seed"] == runs[0]["seed"]));
+    (gauntlet, code, printed, runs.len())
 }
 
 #[test]
 fn a_rare_bug_does_not_excuse_a_frequent_failure() {
     let (gauntlet, code, printed, runs) = job_with_listed_failure(true, 9);
-    assert_eq!((code, runs), (1, 6), "{printed}");
-    let sentence = "it resembles race, but that bug is rare, and 6 of 6 runs failed in this way";
+    assert_eq!((code, runs), (1, 4), "{printed}");
+    let sentence = "it resembles race, but that bug is rare, and 4 of 4 runs failed in this way";
     assert!(printed.contains(sentence), "{printed}");
     assert!(!printed.contains("Known bugs"), "{printed}");
     let mut words = printed.split(' ');
     let report = words.find(|word| word.ends_with("report.html")).unwrap();
     let page = text(&gauntlet.out.path().join(report));
-    assert!(page.contains("6 of 6 runs failed in this way"));
+    assert!(page.contains("4 of 4 runs failed in this way"));
 }
 
 #[test]
-fn a_rare_failure_passes_after_three_runs_without_it() {
+fn a_rare_failure_passes_after_four_runs_without_it() {
     let (_gauntlet, code, printed, runs) = job_with_listed_failure(true, 1);
-    assert_eq!((code, runs), (0, 4), "{printed}");
+    assert_eq!((code, runs), (0, 5), "{printed}");
     assert!(printed.contains("Known bugs race"), "{printed}");
 }
 

@@ -90,6 +90,7 @@ impl Script {
                 self.fault("pause");
                 self.add("successor");
             }
+            "timed-out-revocations" => self.effect("timed_out_revocations"),
             "own-requests" => self.about.clients = false,
             "unknown-cause" => {}
             "received-two-snapshots" => (0..2).for_each(|_| self.effect("received_snapshot")),

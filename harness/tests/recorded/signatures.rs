@@ -141,6 +141,11 @@ fn a_similar_history_does_not_meet_a_precondition() {
             "deposed-in-stall m3-follows wait",
         ),
         (
+            stall,
+            "deposed-in-stall m3-follows wait timed-out-revocations",
+            "deposed-in-stall m3-follows timed-out-revocations wait wait",
+        ),
+        (
             "installing-snapshot",
             "received-snapshot applied_snapshot",
             "received-snapshot applied_snapshot closed_old_database",

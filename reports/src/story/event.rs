@@ -356,6 +356,13 @@ fn ended(end: &ProcessEvent) -> &'static str {
         Some(How::Unheard) => "could not join",
         Some(How::Panicked) => "panicked at a failpoint",
         Some(How::Stopped) => "was stopped",
+        Some(How::Killed)
+            if end
+                .excuse()
+                .is_some_and(|cause| cause.by == "member_remove") =>
+        {
+            "kept running after its removal, so gauntlet killed it"
+        }
         Some(How::Killed | How::Untraced) | None => "was killed",
     }
 }

@@ -4,7 +4,7 @@
 //! if they do not fit. A suite lists equal items of its runs once, so items have no counts that vary.
 
 use checker::history::words::{and, printable};
-use checker::history::{CrashStates, ObservationRecord, Uncompared};
+use checker::history::{CrashStates, Effect, EffectKind, NoExit, ObservationRecord, Uncompared};
 use checker::verdict::{Guarantee, Judgement, Verdict};
 use scenarios::plan::Plan;
 
@@ -52,12 +52,30 @@ pub(super) fn of_records(report: &Report<'_>) -> Vec<String> {
         gaps.push(format!("the data of removed members ({why})"));
     }
     for record in &run.recorded.observations.list {
-        if let ObservationRecord::NeverHeld { functions, .. } = record {
-            gaps.push(describe_never_held(functions));
+        if let Some(gap) = of_record(record).filter(|gap| !gaps.contains(gap)) {
+            gaps.push(gap);
         }
     }
     gaps.extend(run.crash_states().into_iter().flat_map(of_crash_states));
     gaps
+}
+
+fn of_record(record: &ObservationRecord) -> Option<String> {
+    match record {
+        ObservationRecord::NeverHeld { functions, .. } => Some(describe_never_held(functions)),
+        ObservationRecord::Effect(Effect {
+            effect: EffectKind::LeftOut { part },
+            ..
+        }) => Some(printable(part)),
+        ObservationRecord::NoExit(NoExit {
+            obstacle: Some(obstacle),
+            ..
+        }) => Some(format!(
+            "the exit of a removed member (gauntlet killed it: {})",
+            obstacle.describe()
+        )),
+        _ => None,
+    }
 }
 
 /// Names the failpoints that were armed in vain. A stage that is missed has a fallback, or makes the run inconclusive.

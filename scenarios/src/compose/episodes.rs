@@ -251,11 +251,6 @@ impl Episode {
             ),
         };
         arm.extend(act);
-        if self.act != StageAct::Kill {
-            // A held thread keeps its processor, and a garbage collection would wait for it.
-            let environment = toml! { cluster = { env = ["GOMAXPROCS=8", "GOGC=off"] } };
-            merge(&mut self.fields, environment);
-        }
         let wait = toml! { do = "sleep" when = { hit = "$fault", within = "15 s" } };
         self.open = [
             provocation.prepare,

@@ -186,7 +186,8 @@ impl Combination {
     }
 
     /// Every choice, in the order in which they are applied.
-    fn possible_choices(&self) -> Vec<Choice> {
+    #[doc(hidden)]
+    pub fn possible_choices(&self) -> Vec<Choice> {
         let workload = self.workload;
         let mut choices = vec![Choice::new("restart", 1.0, Effect::Restart)];
         for row in rows() {

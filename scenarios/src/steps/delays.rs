@@ -6,10 +6,17 @@ use super::armed::alternatives;
 use super::{Action, Target};
 use crate::draw::{MS, SECOND};
 use crate::fields::Fields;
-use crate::plan::Plan;
+use crate::plan::{Act, Plan, Step};
 
 /// A held thread keeps its processor (P), and a garbage collection stops all others until it is released.
 const ENVIRONMENT: [(&str, &str); 2] = [("GOMAXPROCS=", "8"), ("GOGC=", "400")];
+
+/// A long hold would freeze the member for as long, so garbage is collected only when the heap reaches a limit.
+const LONG_HOLD_ENVIRONMENT: [(&str, &str); 3] = [
+    ("GOMAXPROCS=", "8"),
+    ("GOGC=", "off"),
+    ("GOMEMLIMIT=", "2GiB"),
+];
 
 const THREADS_MAX: u64 = 6;
 const HOLD_MS_MAX: u64 = SECOND / MS;
@@ -97,17 +104,55 @@ impl Plan {
             .any(|step| matches!(step.action, Action::DelayThreads(_)))
     }
 
+    /// Makes the `delay_threads` steps hold nothing. The steps remain, so that the others keep their numbers.
+    #[doc(hidden)]
+    pub fn omit_delays(&mut self, why: &str) {
+        for step in &mut self.steps {
+            if let Action::DelayThreads(delays) = &mut step.action {
+                delays.functions.clear();
+                delays.lines.clear();
+                delays.optional = true;
+            }
+        }
+        if self.has_delays() {
+            self.note_left_out(format!("delayed threads ({why})"));
+        }
+    }
+
     /// Sets the variables with which other threads run while one is held, unless the plan has its own values.
     #[doc(hidden)]
     pub fn add_delay_environment(&mut self) {
-        for (prefix, value) in ENVIRONMENT {
-            if !self
-                .cluster
-                .env
-                .iter()
-                .any(|variable| variable.starts_with(prefix))
-            {
-                self.cluster.env.push(format!("{prefix}{value}"));
+        let is_hold = |step: &Step| matches!(&step.action, Action::Arm(arm) if matches!(arm.act, Act::Hold { .. }));
+        if self.steps.iter().any(is_hold) {
+            self.add_long_hold_environment();
+        } else if self.has_delays() {
+            self.add_variables(&ENVIRONMENT);
+        }
+    }
+
+    fn add_long_hold_environment(&mut self) {
+        // Garbage would count towards a limit on memory.
+        let mut measures = self
+            .limits
+            .iter()
+            .filter_map(|limit| limit.measure.as_deref());
+        if measures.any(|measure| measure == "memory") {
+            self.add_variables(&LONG_HOLD_ENVIRONMENT[..1]);
+        } else {
+            self.add_variables(&LONG_HOLD_ENVIRONMENT);
+        }
+        let has = |variable: &str| self.cluster.env.iter().any(|own| own == variable);
+        if !has("GOGC=off") || has("GOMAXPROCS=1") {
+            let part = "a hold of only one thread (it can stop the whole member, without GOGC=off or with GOMAXPROCS=1)";
+            self.note_left_out(part.into());
+        }
+    }
+
+    fn add_variables(&mut self, variables: &[(&str, &str)]) {
+        let env = &mut self.cluster.env;
+        for (prefix, value) in variables {
+            if !env.iter().any(|variable| variable.starts_with(prefix)) {
+                env.push(format!("{prefix}{value}"));
             }
         }
     }

@@ -19,7 +19,7 @@ pub fn lacks(plan: &Plan, feature: Feature) -> bool {
 const LEFT_OUT: &str = "left_out";
 
 impl Plan {
-    /// Records that the run omits a part of the scenario because of how the store is deployed.
+    /// Records that the run omits a part of the scenario, as `what (why)`. The result lists it as not covered.
     pub fn note_left_out(&mut self, part: String) {
         let note = (LEFT_OUT.to_owned(), part);
         if !self.drawn.contains(&note) {

@@ -12,7 +12,7 @@ use super::identity::listed_members;
 use super::is_etcd;
 use super::{Findings, rules};
 use crate::history::words::quote;
-use crate::history::{Response, StatusResponse};
+use crate::history::{MaintenanceRequest, Request, Response, StatusResponse};
 use crate::run::{OptionalRule, Run};
 use crate::state::counters::{Process, RaftLog, Reading};
 
@@ -87,7 +87,7 @@ pub(super) fn check(run: &Run<'_>, log: &RaftLog<'_>, findings: &mut Findings) {
         }
     }
     for process in &log.processes {
-        check_process(process, findings);
+        check_process(run, process, findings);
     }
 }
 
@@ -144,10 +144,9 @@ fn check_sizes(
             format_args!("an impossible size in use of {size} bytes"),
         );
     }
-    if let Some(quota) = status
-        .db_size_quota
-        .filter(|quota| ![0, DEFAULT_QUOTA].contains(quota))
-        && planned_quota.is_some_and(|planned| planned != quota)
+    if let Some(quota) = status.db_size_quota.filter(|quota| *quota != 0)
+        && planned_quota
+            .is_some_and(|planned| planned != quota && (planned, quota) != (0, DEFAULT_QUOTA))
     {
         wrong(
             QUOTA,
@@ -157,7 +156,7 @@ fn check_sizes(
 }
 
 /// Source: `updateCommittedIndex` in `raft.go`, which precedes `EtcdServer.apply`.
-fn check_process(process: &Process<'_>, findings: &mut Findings) {
+fn check_process(run: &Run<'_>, process: &Process<'_>, findings: &mut Findings) {
     let statuses = Vec::from_iter(
         process
             .readings
@@ -175,11 +174,16 @@ fn check_process(process: &Process<'_>, findings: &mut Findings) {
     findings.require_order(APPLIED, &statuses, applied, applied);
     findings.require_order(ONLY_COMMITTED, &statuses, applied, committed);
     for (first, second) in statuses.iter().zip(statuses.iter().skip(1)) {
-        check_consecutive(process, [first, second], findings);
+        check_consecutive(run, process, [first, second], findings);
     }
 }
 
-fn check_consecutive(process: &Process<'_>, pair: [&Reading<'_>; 2], findings: &mut Findings) {
+fn check_consecutive(
+    run: &Run<'_>,
+    process: &Process<'_>,
+    pair: [&Reading<'_>; 2],
+    findings: &mut Findings,
+) {
     let ([first, second], [Some(before), Some(after)]) = (pair, pair.map(Reading::status)) else {
         return;
     };
@@ -199,6 +203,7 @@ fn check_consecutive(process: &Process<'_>, pair: [&Reading<'_>; 2], findings: &
     if let Some(in_use) = before.db_size_in_use.filter(|in_use| *in_use > size)
         && first.at < second.op.call
         && after.db_size == size
+        && !may_have_shrunk(run, first, second)
     {
         findings.wrong(
             IN_USE,
@@ -222,4 +227,16 @@ fn check_consecutive(process: &Process<'_>, pair: [&Reading<'_>; 2], findings: &
             ]
         });
     }
+}
+
+/// Whether the member defragmented between the start of one Status and the end of another.
+fn may_have_shrunk(run: &Run<'_>, first: &Reading<'_>, second: &Reading<'_>) -> bool {
+    run.all_ops().any(|op| {
+        matches!(
+            op.request,
+            Request::Maintenance(MaintenanceRequest::Defragment)
+        ) && op.member == first.op.member
+            && op.call <= second.at
+            && op.latest() >= first.op.call
+    })
 }

@@ -15,22 +15,18 @@ use serde::{Deserialize, Serialize};
 use super::{Lease, SECOND, granted_seconds, grants, id, response_time, revokes, spread};
 use crate::checks::served::{HeldTime, ServedSeconds};
 use crate::history::words::{count, timestamp};
-use crate::history::{ClusterRequest, ProcessEventKind, Request, Response};
+use crate::history::{
+    ClusterRequest, PENDING_REVOCATIONS_MAX, ProcessEventKind, Request, Response,
+};
 use crate::run::RecordedStep;
 use crate::run::keep_last;
 use crate::run::{Class, Op, OptionalRule, Run};
-use crate::state::leases::Sighting;
+use crate::state::leases::{Sighting, request_timeout_ns};
 use crate::verdict::{Finding, FindingKind, Gap};
 
 /// How many seconds a lease may outlive its TTL, counting only seconds in which the store acknowledged a write. etcd
 /// looks for expired leases twice a second.
 const LATE_MAX: u64 = 5;
-
-/// etcd retries a failed revocation after this many seconds and two election timeouts (`ReqTimeout`).
-const RETRY_SECONDS: u64 = 5;
-
-/// etcd's `maxPendingRevokes`. If a list is this much shorter than the previous one, revocations were queued.
-const BACKLOG_MIN: usize = 16;
 
 /// Twice etcd's `ConnReadTimeout`.
 const PEER_TIMEOUT_NS: u64 = 10 * SECOND;
@@ -38,7 +34,9 @@ const PEER_TIMEOUT_NS: u64 = 10 * SECOND;
 /// How many Raft terms, and how many restarts, are passed on to the next segment.
 const KEPT_PERIODS: usize = 16;
 
-pub(super) const POSTPONED: &str = "elections or outages kept postponing the deadline";
+const POSTPONED: &str = "elections or outages kept postponing the deadline";
+
+const SILENT_LEADER: &str = "the leader responded too late to show when it had reset the TTLs";
 
 pub(super) enum Expiry {
     /// The lease was found gone, and no request can have revoked it.
@@ -99,14 +97,14 @@ fn election_seconds_max(run: &Run<'_>) -> u64 {
     bounds.fold(LONGEST, u64::min).max(planned)
 }
 
-/// The short time spans in which a member's list of leases shrank by a backlog.
+/// The short time spans in which a member's list of leases shrank so much that revocations were queued.
 fn backlogs(run: &Run<'_>) -> Vec<(u64, u64)> {
     let mut previous = BTreeMap::new();
     let mut spans = Vec::new();
     for op in &run.ops {
         if let Some(Response::Leases { leases, .. }) = op.response()
             && let Some((listed_at, count)) = previous.insert(op.member, (op.call, leases.len()))
-            && count >= leases.len() + BACKLOG_MIN
+            && count >= leases.len() + PENDING_REVOCATIONS_MAX
             && op.call <= listed_at + 2 * LATE_MAX * SECOND
         {
             spans.push((listed_at, op.latest()));
@@ -147,10 +145,7 @@ impl Deadlines {
             clock.served.remove(from, until);
         }
         let extension = election_seconds_max(run);
-        let retry = extension
-            .saturating_mul(2)
-            .saturating_add(RETRY_SECONDS)
-            .saturating_mul(SECOND);
+        let retry = request_timeout_ns(extension);
         for at in corrupt_alarms(run) {
             clock.served.remove(at, at.saturating_add(retry));
         }
@@ -187,6 +182,20 @@ impl Deadlines {
             .extend(forgotten.map(|(_, until)| (0, until)).max());
         clock.served = clock.served.recent();
         clock
+    }
+
+    /// Why a lease that outlived its deadline by the wall clock is [excused](Expiry::Excused).
+    pub(super) fn why_excused(&self) -> &'static str {
+        let has_late_start = |term: &Term| {
+            let first = term.first_seen().saturating_add(LATE_MAX * SECOND);
+            term.start()
+                .is_some_and(|start| first < start.min(term.last_write))
+        };
+        if self.clock.terms.values().any(has_late_start) {
+            SILENT_LEADER
+        } else {
+            POSTPONED
+        }
     }
 
     pub(super) fn periods(&self) -> &[StablePeriod] {
@@ -354,6 +363,11 @@ struct Term {
 }
 
 impl Term {
+    fn first_seen(&self) -> u64 {
+        let times = self.first_response.values().copied();
+        times.min().unwrap_or(u64::MAX)
+    }
+
     /// A time by which this term's leader had reset all lease TTLs: its first response in the term. If the leader is
     /// unknown, the time by which every responding member had responded in the term.
     fn start(&self) -> Option<u64> {
@@ -367,6 +381,7 @@ impl Term {
 impl ExpiryClock {
     fn add_terms(&mut self, run: &Run<'_>) {
         let replacements = run.replacements();
+        let mut writes = Vec::new();
         for op in &run.ops {
             let Some(header) = op.response().and_then(Response::header) else {
                 continue;
@@ -387,7 +402,7 @@ impl ExpiryClock {
                 }
             }
             if op.request.writes() {
-                term.last_write = term.last_write.max(op.call);
+                writes.push((number, op));
             }
             if let Some(Response::Status(status)) = op.response()
                 && status.leader != 0
@@ -399,6 +414,23 @@ impl ExpiryClock {
         if self.has_terms() {
             // A member that has just started reports term 0.
             self.terms.remove(&0);
+        }
+        self.add_writes(writes);
+    }
+
+    /// Extends each term to its last write. A member that has just installed a snapshot still reports its old term, so a
+    /// write that returned after a later term had begun proves nothing.
+    fn add_writes(&mut self, mut writes: Vec<(u64, &Op<'_>)>) {
+        writes.sort_by_key(|(number, _)| *number);
+        let mut replaced_at = u64::MAX;
+        for (number, term) in self.terms.iter_mut().rev() {
+            let first = writes.partition_point(|(other, _)| other < number);
+            let own = writes.drain(first..).map(|(_, write)| write);
+            let timely = own.filter(|write| response_time(write) <= replaced_at);
+            term.last_write = timely
+                .map(|write| write.call)
+                .fold(term.last_write, u64::max);
+            replaced_at = replaced_at.min(term.first_seen());
         }
     }
 

@@ -44,7 +44,7 @@ use hashbrown::HashSet;
 
 pub(crate) use self::carried::CarriedLeases;
 use self::carried::ExpiryCounts;
-use self::expiry::{Deadlines, Expiry, POSTPONED};
+use self::expiry::{Deadlines, Expiry};
 pub(crate) use self::renewals::find_early_expiry;
 use super::findings::{Findings, Rule};
 use crate::history::words::{count, ms, timestamp};
@@ -88,6 +88,15 @@ pub(super) fn check(
         next.clock = deadlines.into_recent();
     }
     next
+}
+
+/// Whether a response has found a lease gone while it had to exist.
+pub(crate) fn has_lost_lease(run: &Run<'_>) -> bool {
+    let is_lost = |lease: &Lease<'_>| {
+        let mut missed = lease.missed.iter();
+        missed.any(|(deadline, op)| !is_stale_renewal(op, deadline.refresh))
+    };
+    run.applies(OptionalRule::LeaseLives) && leases(run, &[]).values().any(is_lost)
 }
 
 fn judge<'a>(
@@ -296,11 +305,12 @@ fn judge_expiry(
             Expiry::NotJudged(gap, why) => findings.not_judged(gap, 1, "lease expiration", why),
         }
     }
-    findings.not_judged(Gap::Ambiguous, excused, "lease expiration", POSTPONED);
+    let why = deadlines.why_excused();
+    findings.not_judged(Gap::Ambiguous, excused, "lease expiration", why);
     counts.excused += excused;
     if run.boundary().is_none() && counts.excused > 0 && counts.expired == 0 {
         let overdue = count(counts.excused, "lease");
-        let title = format!("no lease expired, and {overdue} outlived the TTL, but {POSTPONED}");
+        let title = format!("no lease expired, and {overdue} outlived the TTL, but {why}");
         findings.inconclusive(Finding::new(title, vec![]));
     }
     counts

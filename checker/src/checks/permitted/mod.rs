@@ -1,7 +1,7 @@
 //! Permitted: every response fits the users, roles, permissions and passwords that the recorded changes imply.
 //!
 //! [`keys`] judges access to keys, [`successes`] other requests that had to be rejected, [`rejections`] auth errors,
-//! and [`listings`] the responses that describe accounts. All of them use one model, [`Accounts`].
+//! [`tokens`] the age of tokens, and [`listings`] the responses that describe accounts. All of them use one model, [`Accounts`].
 //!
 //! Writes, linearizable reads and Auth calls see every acknowledged change. Other calls see local state, which is no
 //! older than the process's last linearizable request. A restored cluster has exactly the accounts of its snapshot.
@@ -35,6 +35,7 @@ mod needs;
 mod preconditions;
 mod rejections;
 mod successes;
+mod tokens;
 
 use std::cell::OnceCell;
 
@@ -92,6 +93,7 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
         0
     };
     let others = judge_calls(&context, findings);
+    tokens::judge(&context, findings);
     let mut holds = format!(
         "{} read and changed only keys that the users' roles allow",
         count(accesses, "response")

@@ -67,6 +67,21 @@ fn has_wrong_rows(run: &Run<'_>, window: &CrashWindow) -> bool {
     })
 }
 
+/// Whether a window's state can come from writes that were applied twice. The first of them raises the revision. A transaction
+/// can then take its other branch, so that later states have other keys, or a lower revision.
+fn may_repeat_writes(run: &Run<'_>, window: &CrashWindow) -> bool {
+    let problem = &window.problem;
+    let needs_earlier_sign =
+        problem.index.is_some() && ["keys", "behind"].contains(&&*problem.field);
+    let mut windows = run.crash_states().into_iter().flat_map(|all| &all.windows);
+    !needs_earlier_sign
+        || windows.any(|other| {
+            other.member == window.member
+                && other.problem.field == "ahead"
+                && other.first.at <= window.first.at
+        })
+}
+
 /// The finding's own crash, if it meets the rule.
 pub(super) fn find(rule: CrashRule, run: &Run<'_>, finding: &Finding) -> Option<Trigger> {
     let window = window(run, finding)?;
@@ -80,12 +95,7 @@ pub(super) fn find(rule: CrashRule, run: &Run<'_>, finding: &Finding) -> Option<
     let callers = || window.first.functions.iter().chain(&window.last.functions);
     let is_met = match rule {
         CrashRule::Always => true,
-        // A member that repeats writes has a higher revision at the same index, and not only other keys.
-        CrashRule::BeforeCommit
-            if window.problem.index.is_some() && window.problem.field == "keys" =>
-        {
-            false
-        }
+        CrashRule::BeforeCommit if !may_repeat_writes(run, window) => false,
         CrashRule::BeforeCommit => !has_committed(run, &window.member, began),
         CrashRule::PowerLoss => loses_power(window),
         CrashRule::OfOnlyVoter => window

@@ -1,8 +1,10 @@
 //! The precondition of races between a lease's renewal and its expiry.
 
+use super::stalls::stalls;
 use super::{Trigger, cited};
 use crate::history::words::moment;
 use crate::history::{Request, Response};
+use crate::known::members::leader_at;
 use crate::run::{Class, Op, Run};
 use crate::state::leases::{KeptLeases, SECOND, granted_seconds};
 use crate::verdict::Finding;
@@ -27,7 +29,7 @@ pub(super) fn renewed_at_deadline(run: &Run<'_>, finding: &Finding, _: u64) -> O
             .unwrap_or_default()
             .saturating_mul(SECOND);
         (refresh.call..=refresh.latest().saturating_add(ttl)).contains(&renewal.call)
-            && refresh.call.saturating_add(ttl) <= renewal.latest()
+            && is_in_flight(run, renewal, refresh.call.saturating_add(ttl))
     };
     let previous = refresh_before(last)?;
     let mut renewals = ops().filter(|op| {
@@ -49,6 +51,21 @@ pub(super) fn renewed_at_deadline(run: &Run<'_>, finding: &Finding, _: u64) -> O
             moment(late.call)
         ),
     })
+}
+
+/// Whether a renewal can still have been under way at `deadline`. After its timeout, only a stall of its member or of the leader
+/// can hold it.
+fn is_in_flight(run: &Run<'_>, renewal: &Op<'_>, deadline: u64) -> bool {
+    let is_stalled = |member| {
+        let spans = stalls(run, member, u64::MAX);
+        let nearby = deadline..=deadline.saturating_add(SECOND);
+        spans
+            .iter()
+            .any(|(start, end)| start <= nearby.end() && end >= nearby.start())
+    };
+    let mut members = [renewal.member].into_iter().chain(leader_at(run, deadline));
+    renewal.ret.is_none_or(|ret| ret >= deadline)
+        || renewal.class == Class::Unknown && members.any(is_stalled)
 }
 
 /// The lease whose TTL a request has started.

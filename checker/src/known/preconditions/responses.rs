@@ -68,7 +68,7 @@ pub(super) fn leader_changed(run: &Run<'_>, finding: &Finding, since: u64) -> Op
     let exits = run.all_processes().filter(|event| {
         event.event != ProcessEventKind::Started
             && (start..=at).contains(&event.at)
-            && last_leader(run, event.at) == Some(&event.member)
+            && members::leader_at(run, event.at) == Some(&event.member)
     });
     let signs = changes.map(Op::latest).chain(exits.map(|exit| exit.at));
     let at = signs.min()?.min(at);
@@ -121,11 +121,6 @@ pub(super) fn repeated_read_index(run: &Run<'_>, finding: &Finding, since: u64) 
         moment(retry.at)
     );
     Some(now(since, text))
-}
-
-fn last_leader<'a>(run: &Run<'a>, time: u64) -> Option<&'a str> {
-    let earlier = run.leaders().filter(|status| status.latest() <= time);
-    Some(earlier.max_by_key(|status| status.call)?.member)
 }
 
 fn has_no_leader(op: &Op<'_>) -> bool {

@@ -1,9 +1,11 @@
 //! The precondition of bugs in which a stalled leader acts as if it had not been deposed.
 
+use super::effects::of_kind;
 use super::{SECOND_NS, Trigger, is_faulty};
 use crate::history::words::moment;
-use crate::history::{FaultAction, Response};
+use crate::history::{EffectKind, FaultAction, Response};
 use crate::run::{Op, Run};
+use crate::state::leases::request_timeout_ns;
 use crate::verdict::Finding;
 
 /// How long the election of a successor may take, from the start of a stall.
@@ -12,8 +14,28 @@ const ELECTION_NS: u64 = 10 * SECOND_NS;
 /// How long a proposal that a member made before it knew its successor may take to be applied.
 const PROPOSAL_NS: u64 = 2 * SECOND_NS;
 
+/// The finding's time is when the member's proposal was applied.
 pub(super) fn deposed_in_stall(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
-    let at = finding.at?;
+    let applied_at = finding.at?;
+    find_stall(run, finding, since, queued_at(run, finding, applied_at))
+        .or_else(|| find_stall(run, finding, since, applied_at))
+}
+
+/// When the member queued a revocation. etcd checks its leadership once for all expired leases, and then proposes 16 at a time. If
+/// those are lost, the rest follow once they have timed out (`revokeExpiredLeases` in `etcdserver/server.go`).
+fn queued_at(run: &Run<'_>, finding: &Finding, applied_at: u64) -> u64 {
+    let timeout = request_timeout_ns(run.about.election_seconds);
+    let mut at = applied_at;
+    for effect in of_kind(run, EffectKind::TimedOutRevocations, 0).rev() {
+        if is_faulty(finding, &effect.member) && effect.at.abs_diff(at) <= PROPOSAL_NS {
+            at = effect.at.saturating_sub(timeout);
+        }
+    }
+    at
+}
+
+/// The stall in which a faulty member was deposed, if it had not known its successor for long at this time.
+fn find_stall(run: &Run<'_>, finding: &Finding, since: u64, at: u64) -> Option<Trigger> {
     let last_as_leader = run
         .leaders()
         .filter(|status| is_faulty(finding, status.member) && status.call <= at)
@@ -46,7 +68,7 @@ fn names_leader(op: &Op<'_>) -> bool {
 }
 
 /// The start and the end of each fault that can have stalled a member. A pause that was not resumed lasts until `now`.
-fn stalls(run: &Run<'_>, member: &str, now: u64) -> Vec<(u64, u64)> {
+pub(super) fn stalls(run: &Run<'_>, member: &str, now: u64) -> Vec<(u64, u64)> {
     let holds = run.all_holds().filter(|held| held.member == member);
     let mut spans: Vec<_> = holds.map(|held| (held.at, held.until)).collect();
     let own_steps = || run.all_steps().filter(|step| step.has_target(member));

@@ -13,12 +13,10 @@ pub(super) fn first_events(run: &Run<'_>, finding: &Finding, since: u64) -> Opti
         cited_watch(run, finding).filter(|watch| !CarriedWatches::had_previous(run, watch))?;
     // The server knows the watch's options before it confirms the creation.
     let confirmed_at = watch.messages.first()?.at;
-    let bare = events(watch).take_while(|(_, event)| event.prev_kv.is_none());
-    let (_, last) = bare.filter(|(_, event)| has_previous(event)).last()?;
-    if is_written_after(run, last.kv.mod_revision, confirmed_at) {
-        return None;
-    }
-    covers_only_leading_events(finding, events(watch)).then(|| Trigger {
+    // A later event lacks its previous value rightly if that has been compacted.
+    let early = events(watch)
+        .take_while(|(_, event)| !is_written_after(run, event.kv.mod_revision, confirmed_at));
+    covers_only_leading_events(finding, early).then(|| Trigger {
         at: since,
         text: "the start of the watch, of which these are the first events".into(),
     })
@@ -107,6 +105,7 @@ fn covers_only_leading_events<'e>(
 ) -> bool {
     let bare = events.take_while(|(_, event)| event.prev_kv.is_none());
     let lacking = bare.filter(|(_, event)| has_previous(event));
-    let times = Vec::from_iter(lacking.map(|(at, _)| at));
-    finding.more < times.len() as u64 && times.into_iter().min() == finding.at
+    let mut times: Vec<_> = lacking.map(|(at, _)| Some(at)).collect();
+    times.retain(|at| *at >= finding.at);
+    finding.more < times.len() as u64 && times.contains(&finding.at)
 }

@@ -12,7 +12,7 @@ use self::Truth::{Maybe, No, Yes};
 pub(crate) use self::carry::CarriedAccounts;
 pub(crate) use self::error::AuthError;
 pub(crate) use self::truth::Truth;
-use super::{Register, Window};
+use super::{Change, Register, Window};
 use crate::history::words::{Detail, range};
 use crate::history::{Access, Bytes};
 
@@ -49,6 +49,21 @@ enum Password<'a> {
     Unset,
     Unknown,
     Label(&'a str),
+}
+
+impl Password<'_> {
+    fn matches(self, label: &str) -> Truth {
+        // bcrypt repeats a password with NUL as the separator.
+        // A bare hash may stand for any password; see `Secrets::password` in the client crate.
+        let may_collide = |label: &str| {
+            label.starts_with('#') || label.len() > DISTINCT_LABEL_BYTES || label.contains('\0')
+        };
+        match self {
+            Self::Unset => No,
+            Self::Label(set) if !may_collide(set) && !may_collide(label) => (set == label).into(),
+            _ => Maybe,
+        }
+    }
 }
 
 struct Role<'a> {
@@ -163,22 +178,29 @@ impl<'a> AccountsView<'a> {
         let Some(user) = self.user(user).filter(|_| self.is_known) else {
             return self.unmentioned();
         };
-        // bcrypt repeats a password with NUL as the separator.
-        // A bare hash may stand for any password; see `Secrets::password` in the client crate.
-        let may_collide = |label: &str| {
-            label.starts_with('#') || label.len() > DISTINCT_LABEL_BYTES || label.contains('\0')
+        let changes = user.password.visible(self.window);
+        Truth::unanimous(changes.map(|change| change.value.matches(label)))
+    }
+
+    /// Whether the user certainly has a newer password than any that a login with `label` can have matched in the `earlier`
+    /// states. False if it matched none.
+    pub(crate) fn has_replaced_password(self, earlier: Self, user: &str, label: &str) -> bool {
+        let Some(user) = self
+            .user(user)
+            .filter(|_| self.is_known && earlier.is_known)
+        else {
+            return false;
         };
-        Truth::unanimous(
-            user.password
-                .visible(self.window)
-                .map(|change| match change.value {
-                    Password::Unset => No,
-                    Password::Label(set) if !may_collide(set) && !may_collide(label) => {
-                        (set == label).into()
-                    }
-                    _ => Maybe,
-                }),
-        )
+        let mut matched = user
+            .password
+            .visible(earlier.window)
+            .filter(|change| change.value.matches(label).is_possible())
+            .peekable();
+        let is_current = |old: &Change<Password<'_>>| {
+            let mut current = user.password.visible(self.window);
+            current.any(|change| change.by == old.by)
+        };
+        matched.peek().is_some() && !matched.any(is_current)
     }
 
     pub(crate) fn users(self) -> impl Iterator<Item = (&'a str, Truth)> {

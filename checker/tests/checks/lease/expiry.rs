@@ -178,3 +178,63 @@ fn only_the_time_of_holds_pauses_the_expiry_limit() {
         expect(&records, Lease, verdict);
     }
 }
+
+fn list(sim: &mut Sim, member: &str) {
+    let response = Response::Leases {
+        header: sim.header(member),
+        leases: vec!["9".into()],
+    };
+    let outcome = Outcome::Ok { response };
+    sim.record(
+        Purpose::Watchdog,
+        0,
+        member,
+        None,
+        Request::LeaseList,
+        outcome,
+    );
+}
+
+#[test]
+fn any_list_shows_an_overdue_lease_unless_its_member_may_lag() {
+    let listed_by = |member| {
+        let mut sim = granted();
+        serve(&mut sim, 1);
+        for _ in 0..TTL + 10 {
+            sim.put("m1", "k", "v");
+            sim.now += SECOND;
+        }
+        list(&mut sim, member);
+        revoke(sim, End::Error(NO_LEASE)).finish()
+    };
+    says(
+        &expect(&listed_by("m1"), Lease, Violated),
+        &["listed the lease"],
+    );
+    expect(&listed_by("m2"), Lease, Holds);
+}
+
+#[test]
+fn a_write_with_an_outdated_term_does_not_extend_that_term() {
+    let mut sim = granted();
+    serve(&mut sim, 2);
+    for _ in 0..4 {
+        sim.term += 1;
+        serve(&mut sim, TTL);
+    }
+    sim.term -= 4;
+    sim.put("m3", "k", "v");
+    sim.term += 4;
+    expect(&revoke(sim, End::Ok).finish(), Lease, Inconclusive);
+}
+
+#[test]
+fn a_leader_that_responds_late_is_not_called_an_election() {
+    let mut sim = granted();
+    for _ in 0..TTL + 10 {
+        sim.put("m1", "k", "v");
+        sim.now += SECOND;
+    }
+    let report = expect(&revoke(sim, End::Ok).finish(), Lease, Inconclusive);
+    says(&report, &["the leader responded too late"]);
+}

@@ -163,7 +163,7 @@ impl<M: Describe> Writer<'_, M> {
             next.is_some_and(|state| model.accepts(&state, &operations[self.failed].op))
         };
         let mut done = start.done.clone();
-        done.sort_by_key(|index| !would_explain_failure(*index));
+        done.sort_by_cached_key(|index| !would_explain_failure(*index));
         let mut lines = vec![format!("    {}", M::state(&start.state, &self.all.values))];
         if !done.is_empty() {
             lines[0] += ", and these have taken effect, so they cannot do so again:";

@@ -4,6 +4,7 @@
 //! which the members diverged, and no replay shows it, the bugs that fit are only listed. No bug is suggested if a
 //! restore could explain the member's data.
 
+use api::pb::etcdserverpb::alarm_request::AlarmAction;
 use api::pb::storagepb::InternalRequest;
 use checker::known::{DiskSymptom, writes_with_rejectable_read};
 use checker::model::Store;
@@ -213,9 +214,15 @@ fn symptoms(
         None if symptoms.is_empty() => return symptoms,
         None | Some(Wrong::Lost { .. }) => true,
         Some(Wrong::Stuck { .. }) => {
-            let is_stale = |member: &InspectedMember| member.has(FindingKind::DatabaseStale);
-            if members.iter().any(is_stale) {
-                symptoms.push(DiskSymptom::CannotStart);
+            let mut stale = members
+                .iter()
+                .filter(|member| member.has(FindingKind::DatabaseStale));
+            if let Some(member) = stale.next() {
+                symptoms.push(if lacks_only_alarm_lists(member) {
+                    DiskSymptom::LacksAlarmLists
+                } else {
+                    DiskSymptom::CannotStart
+                });
             }
             false
         }
@@ -234,6 +241,22 @@ fn symptoms(
         symptoms.push(DiskSymptom::NegativeLease);
     }
     symptoms
+}
+
+/// Whether the member's WAL has all entries from its consistent index to its last snapshot, and they only list alarms.
+fn lacks_only_alarm_lists(member: &InspectedMember) -> bool {
+    let Some(wal) = &member.wal else {
+        return false;
+    };
+    let snapshot = wal.snapshots.iter().map(|record| record.index).max();
+    let is_read = |request: InternalRequest| {
+        let alarm = request.alarm;
+        alarm.is_some_and(|alarm| alarm.action == AlarmAction::Get as i32)
+    };
+    (member.meta.consistent_index + 1..=snapshot.unwrap_or(0)).all(|index| {
+        let entry = wal.entry(index).ok().flatten();
+        entry.and_then(|entry| entry.request()).is_some_and(is_read)
+    })
 }
 
 /// Whether the user of the transaction at `index` was allowed its writes, but not its reads. `None` if no WAL has all

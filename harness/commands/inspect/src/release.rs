@@ -129,7 +129,14 @@ pub(crate) fn check_version(member: &mut InspectedMember, release: Option<&Versi
     if branch < (major, minor) {
         let text =
             format!("its files are of etcd {major}.{minor}, and {release} does not start on them");
-        member.find(FindingKind::WrongRelease, text, "invalid downgrade");
+        // Since 3.6, etcd checks the storage version before the cluster's.
+        let etcd_error = match parse_branch(&member.meta.storage_version) {
+            Some((major, minor)) if (3, 6) <= branch && branch < (major, minor) => {
+                format!("version \"{major}.{minor}.0\" is not supported")
+            }
+            _ => "invalid downgrade".to_owned(),
+        };
+        member.find(FindingKind::WrongRelease, text, &etcd_error);
         let written_by = Some(Version::new(major, minor, 0));
         member.needed_release = member.needed_release.take().max(written_by);
         // A restore discards the cluster version.

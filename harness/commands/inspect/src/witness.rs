@@ -13,7 +13,7 @@ use crate::member::parse_branch;
 use crate::replay::{self, ReplaySource};
 use crate::values::describe_entry;
 
-/// The most entries that are listed.
+/// The most entries that are listed, apart from those that findings are about.
 const ENTRIES_MAX: usize = 2_000;
 /// A larger database is not replayed.
 const DATABASE_BYTES_MAX: u64 = 32 << 20;
@@ -24,12 +24,14 @@ struct MemberWal {
     wal: Wal,
 }
 
-/// The committed entries that revoked one of `leases` or made one of `revisions`, and all revocations by former leaders.
+/// The committed entries that revoked one of `leases` or made one of `revisions`, and the revocations by former leaders of
+/// leases that are not among the `requested` ones.
 /// `members` has the name and the data directory of each member, which may be running.
 #[doc(hidden)]
 pub fn witness_entries(
     members: &[(String, PathBuf)],
     leases: &BTreeSet<i64>,
+    requested: &BTreeSet<i64>,
     revisions: &BTreeSet<i64>,
 ) -> Vec<WalEntry> {
     let open = |(name, data): &(String, PathBuf)| {
@@ -52,10 +54,13 @@ pub fn witness_entries(
                 continue;
             };
             described.revision = made.get(&entry.index).copied();
-            let is_wanted_revocation = described
-                .revoked_lease
-                .is_some_and(|lease| leases.contains(&lease) || described.is_of_deposed_leader());
-            if described.revision.is_some() || is_wanted_revocation && found.len() < ENTRIES_MAX {
+            let is_wanted = described.revoked_lease.is_some_and(|lease| {
+                leases.contains(&lease)
+                    || described.is_of_deposed_leader()
+                        && !requested.contains(&lease)
+                        && found.len() < ENTRIES_MAX
+            });
+            if described.revision.is_some() || is_wanted {
                 described.request = describe_entry(&entry).unwrap_or_default();
                 let listed: &mut WalEntry = found.entry(entry.index).or_insert(described.clone());
                 listed.revision = listed.revision.or(described.revision);
@@ -198,7 +203,18 @@ mod tests {
         for ((_, data), id) in members.iter().zip(IDS) {
             write_wal(data, id);
         }
-        let entries = witness_entries(&members, &BTreeSet::from([3, 4]), &BTreeSet::new());
+        let entries = witness_entries(
+            &members,
+            &BTreeSet::from([3, 4]),
+            &BTreeSet::new(),
+            &BTreeSet::new(),
+        );
+        let requested = BTreeSet::from([2, 3]);
+        let cited = witness_entries(&members, &BTreeSet::from([3]), &requested, &BTreeSet::new());
+        assert_eq!(
+            cited.iter().map(|entry| entry.index).collect::<Vec<_>>(),
+            [3]
+        );
         let found: Vec<_> = entries
             .iter()
             .map(|entry| (entry.describe(), entry.is_of_deposed_leader()))

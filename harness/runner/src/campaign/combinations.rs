@@ -61,16 +61,20 @@ impl Cell<'_> {
             return Ok(whole);
         }
         let upgrades_from_3_4 = !options.swaps.is_empty() && store.version.starts_with("3.4.");
-        let choices = self.choices(combination, upgrades_from_3_4)?;
         let prepare = |choices: &[Choice]| {
             let swarm = Swarm::new(self.seed, members, choices.to_vec());
-            self.prepare_with_choices(combination, &support, &swarm)
+            let mut ready = self.prepare_with_choices(combination, &support, &swarm)?;
+            if self.given_choices().is_none() {
+                let unsuited = |choice| self.why_unsuited(choice, upgrades_from_3_4);
+                ready.missing.extend(choices.iter().filter_map(unsuited));
+            }
+            Ok(ready)
         };
-        let describe = |choice: &Choice| {
-            let given = self.given_choices().map(|_| choice.name.as_str());
-            choice.check().or(given).map(str::to_owned)
+        let describe = |choice: &Choice| match choice.check() {
+            Some(check) => check.to_owned(),
+            None => format!("the choice {}", choice.name),
         };
-        let mut ready = prepare_fitting(&choices, prepare, describe)?;
+        let mut ready = prepare_fitting(&self.choices(combination)?, prepare, describe)?;
         for stage in combination.stages().filter(|stage| !has_stage(stage)) {
             ready.plan.note_left_out(format!(
                 "the stage {} (neither its failpoint nor its function can be armed)",
@@ -86,25 +90,31 @@ impl Cell<'_> {
         Some(list)
     }
 
-    fn choices(
-        &self,
-        combination: &Combination,
-        upgrades_from_3_4: bool,
-    ) -> anyhow::Result<Vec<Choice>> {
-        if let Some(list) = self.given_choices() {
-            let parsed = combination.parse_choices(list);
-            return parsed.map_err(|why| usage(format!("--set {CHOICES}: {why}")));
+    fn choices(&self, combination: &Combination) -> anyhow::Result<Vec<Choice>> {
+        match self.given_choices() {
+            Some(list) => combination
+                .parse_choices(list)
+                .map_err(|why| usage(format!("--set {CHOICES}: {why}"))),
+            None => Ok(combination.sample_choices(self.seed)),
         }
-        let mut choices = combination.sample_choices(self.seed);
-        choices.retain(|choice| {
-            let without = &self.subject.without;
-            choice
-                .operation()
-                .is_none_or(|operation| without.allows(operation))
-                && (choice.suits_long_run() || self.overrides.time_ms.is_none())
-                && (choice.suits_upgrade_from_3_4() || !upgrades_from_3_4)
-        });
-        Ok(choices)
+    }
+
+    /// Why a run does without a choice of its seed, although the plan would be valid.
+    fn why_unsuited(&self, choice: &Choice, upgrades_from_3_4: bool) -> Option<String> {
+        let without = &self.subject.without;
+        let why = if choice
+            .operation()
+            .is_some_and(|operation| !without.allows(operation))
+        {
+            "the store lacks this request"
+        } else if self.overrides.time_ms.is_some() && !choice.suits_long_run() {
+            "its cost would grow with --for"
+        } else if upgrades_from_3_4 && !choice.suits_upgrade_from_3_4() {
+            "3.4 and 3.5 differ in some changes of accounts"
+        } else {
+            return None;
+        };
+        Some(why.to_owned())
     }
 
     fn prepare_with_choices(
@@ -171,8 +181,11 @@ impl Variation {
         })
     }
 
+    pub(super) fn shift(&self, seed: u64) -> u64 {
+        seed.wrapping_add(self.seed_offset)
+    }
+
     pub(super) fn apply<'a>(&'a self, mut cell: Cell<'a>) -> Cell<'a> {
-        cell.seed = cell.seed.wrapping_add(self.seed_offset);
         // A bug is planted only in the store under test.
         if let Some(mixed) = &self.mixed
             && cell.bug.is_none()

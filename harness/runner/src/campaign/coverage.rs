@@ -21,7 +21,6 @@
 //!
 //! - `store.scheduleCompaction`, `backend.defrag` and `WAL.cut`: skipping them only wastes space.
 //! - `batchTxBuffered.unsafeCommit` and `WAL.saveState`: the member recovers the unsaved state from the Raft log.
-//! - `watchStream.Cancel`: no check requires etcd to confirm that a watch was canceled.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};

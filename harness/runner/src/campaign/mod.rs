@@ -129,6 +129,10 @@ impl<'a> Cell<'a> {
             Ok(spec) if spec == self.subject.pin.spec => self.subject.clone(),
             Ok(spec) => resolve_release(&spec, self.subject)?,
             Err(why) => {
+                // A skipped run must not hide a wrong ID.
+                if let Some(bug) = self.bug {
+                    plant(&mut plan, bug)?;
+                }
                 let program = self.subject.program.clone();
                 let mut ready = PreparedRun::new(plan, program, BTreeMap::new(), self.out)?;
                 ready.missing.insert(0, why);

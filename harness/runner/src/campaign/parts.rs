@@ -6,12 +6,11 @@ use scenarios::recovery::{Part, Recovery};
 use super::{Cell, PreparedRun};
 use crate::subject::SHRINK_LEFT_OUT;
 
-/// Prepares a run with as many of the `wanted` parts as possible, which are tried in order. The plan notes each omitted part
-/// for which `describe` has a name.
+/// Prepares a run with as many of the `wanted` parts as possible, which are tried in order. The plan notes each omitted part.
 pub(super) fn prepare_fitting<T: Clone>(
     wanted: &[T],
     prepare: impl Fn(&[T]) -> anyhow::Result<PreparedRun>,
-    describe: impl Fn(&T) -> Option<String>,
+    describe: impl Fn(&T) -> String,
 ) -> anyhow::Result<PreparedRun> {
     if let Ok(ready) = prepare(wanted)
         && ready.missing.is_empty()
@@ -35,7 +34,7 @@ pub(super) fn prepare_fitting<T: Clone>(
             Err(_) => "the other settings rule it out".into(),
         };
         parts.pop();
-        left_out.extend(describe(part).map(|what| format!("{what} ({why})")));
+        left_out.push(format!("{} ({why})", describe(part)));
     }
     for part in left_out {
         ready.plan.note_left_out(part);
@@ -59,7 +58,7 @@ impl Cell<'_> {
             ready.missing.extend(unmet);
             Ok(ready)
         };
-        prepare_fitting(&recovery.parts(), prepare, |part| Some(part.to_string()))
+        prepare_fitting(&recovery.parts(), prepare, Part::to_string)
     }
 }
 

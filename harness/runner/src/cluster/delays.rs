@@ -18,7 +18,7 @@ use super::tracing::symbols;
 use super::{Cluster, tracer_killed};
 
 /// The addresses must fit into one request to the tracer.
-const SITES_MAX: usize = 1_900;
+pub(crate) const SITES_MAX: usize = 1_900;
 
 /// How long after a tracer's failure the exit of its process may be noticed.
 const EXIT_LIMIT: Duration = Duration::from_secs(2);
@@ -90,7 +90,7 @@ impl Drop for ArmedGuard {
     }
 }
 
-/// The instructions of a binary at which a step holds threads.
+/// The instructions of a binary at which a step may hold threads. An optional step can have too many.
 pub(super) fn find_sites(symbols: &Symbols, step: &DelayThreads) -> anyhow::Result<Vec<LineStart>> {
     let mut functions = Vec::new();
     for pattern in &step.functions {
@@ -116,13 +116,8 @@ pub(super) fn find_sites(symbols: &Symbols, step: &DelayThreads) -> anyhow::Resu
             "the functions have no code at {line}; line numbers differ between builds, so correct or remove `lines`"
         );
     }
-    if step.optional && sites.len() > SITES_MAX {
-        let mut stream = Stream::new(step.seed.parse()?, "sites");
-        sites.sort_by_cached_key(|_| stream.bits());
-        sites.truncate(SITES_MAX);
-    }
     ensure!(
-        sites.len() <= SITES_MAX,
+        step.optional || sites.len() <= SITES_MAX,
         "the functions need {} breakpoints, and the limit is {SITES_MAX}; name fewer functions",
         sites.len()
     );
@@ -143,6 +138,8 @@ pub(crate) struct DelayedProcess {
     delays: ActiveDelays,
     /// The functions in which threads can be held, and the step's patterns that match none.
     pub(crate) functions: BTreeSet<String>,
+    /// Whether only some of the step's lines have a breakpoint.
+    pub(crate) is_sample: bool,
 }
 
 impl DelayedProcess {
@@ -215,7 +212,13 @@ impl Cluster {
             return Ok(None);
         };
         let symbols = symbols(&binary).await?;
-        let sites = tokio::task::block_in_place(|| find_sites(&symbols, step))?;
+        let mut sites = tokio::task::block_in_place(|| find_sites(&symbols, step))?;
+        let is_sample = sites.len() > SITES_MAX;
+        if is_sample {
+            let mut stream = Stream::new(step.seed.parse()?, "sites");
+            sites.sort_by_cached_key(|_| stream.bits());
+            sites.truncate(SITES_MAX);
+        }
         let mut functions: BTreeSet<_> = sites.iter().map(|site| site.function.clone()).collect();
         let patterns = step.functions.iter();
         functions.extend(
@@ -246,6 +249,7 @@ impl Cluster {
                 held: HashMap::new(),
                 delays: active,
                 functions,
+                is_sample,
             })
         };
         unless_exited(start.await, &process).await

@@ -81,7 +81,7 @@ pub(crate) use self::alone::{ETCD_TIMING, LoneMember, LoneSetup};
 pub(crate) use self::binding::{WAITING_GOROUTINES, bind, failpoints_of, read_failpoints};
 pub(crate) use self::client_links::ClientLinkFault;
 pub(crate) use self::database::has_valid_checksum;
-pub(crate) use self::delays::DelayedProcess;
+pub(crate) use self::delays::{DelayedProcess, SITES_MAX};
 use self::environment::Environment;
 pub(crate) use self::exhaustion::free_bytes;
 pub(crate) use self::exit_watch::ExitWatch;

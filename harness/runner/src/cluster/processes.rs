@@ -308,7 +308,7 @@ impl Cluster {
         let mut is_machine_slow = false;
         // A starved member gets more time, until it is seen idle. Each look takes a second.
         while handle.is_running() {
-            let is_starved = waits.starved().iter().any(|starved| starved == name);
+            let is_starved = waits.is_starved(name);
             is_machine_slow =
                 (is_starved || handle.waits_for_io()) && !starved::is_idle(&handle).await;
             if !is_machine_slow || !is_starved || start.elapsed() > STARVED_LIMITS_MAX * limit {

@@ -20,6 +20,9 @@ const LEARNED: &str = "data-dir used by this member must be removed";
 /// How long a member may take to learn of its removal. etcd takes up to a second.
 const LEARN_LIMIT: Duration = Duration::from_secs(3);
 
+/// The same for a member that has yet to start.
+const RESTART_LEARN_LIMIT: Duration = Duration::from_secs(8);
+
 /// How long a member may take to exit after it has learned of its removal. etcd takes milliseconds.
 const EXIT_LIMIT: Duration = Duration::from_secs(10);
 
@@ -37,6 +40,7 @@ struct Removal {
     /// A condition at the time of the removal that may keep the member from exiting.
     obstacle: Option<ExitObstacle>,
     has_slow_fsync: bool,
+    learn_limit: Duration,
 }
 
 impl Cluster {
@@ -45,10 +49,68 @@ impl Cluster {
         if !self.is_running(name).await {
             return self.removed(name).await;
         }
-        let (log, waits) = (self.log_tail(name).await?, self.waits().await);
+        let log = self.log_tail(name).await?;
+        let removal = self.removal_of(name, log, LEARN_LIMIT).await?;
+        let data = self.mark_removed(name).await?;
+        if let Some(removal) = removal {
+            let mut removals = self
+                .inner
+                .removals
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
+            removals.spawn(async move {
+                let process = removal.process.clone();
+                removal.wait_or_kill().await?;
+                // Even SIGKILL waits for a stalled fsync.
+                if timeout(POLL, process.exit()).await.is_ok() {
+                    data.make_sparse().await;
+                }
+                Ok(())
+            });
+        }
+        Ok(())
+    }
+
+    /// Starts a member that was removed. The returned future waits until it has exited or was killed, and says which.
+    pub(crate) async fn start_removed(
+        &self,
+        name: &str,
+    ) -> anyhow::Result<impl Future<Output = anyhow::Result<String>>> {
+        self.prepare_removed(name, false).await?;
+        let log = self.log_tail(name).await?;
+        let mut whole_log = self.log_tail(name).await?;
+        self.spawn(name, None).await?;
+        let removal = self.removal_of(name, log, RESTART_LEARN_LIMIT).await?;
+        Ok(async move {
+            if let Some(removal) = removal
+                && removal.wait_or_kill().await?
+            {
+                return Ok(format!(
+                    "{name} kept running after its removal, so gauntlet killed it"
+                ));
+            }
+            if whole_log.finds(LEARNED)? {
+                return Ok(format!(
+                    "{name} exited, since it was permanently removed from the cluster"
+                ));
+            }
+            let exit = self.planned_exit(name).await;
+            Ok(exit.unwrap_or_else(|| format!("{name} exited")))
+        })
+    }
+
+    /// `None` if the member has no process.
+    async fn removal_of(
+        &self,
+        name: &str,
+        log: LogTail,
+        learn_limit: Duration,
+    ) -> anyhow::Result<Option<Removal>> {
+        let waits = self.waits().await;
         let members = self.inner.members.lock().await;
         let member = find(&members, name)?;
-        let removal = member.running.as_ref().map(|running| Removal {
+        let has_slow_fsync = !member.slow_fsyncs.is_empty();
+        Ok(member.running.as_ref().map(|running| Removal {
             cluster: Arc::downgrade(&self.inner),
             member: name.to_owned(),
             process: running.process.handle(),
@@ -58,24 +120,13 @@ impl Cluster {
             removed_at: self.inner.recorder.clock().now(),
             obstacle: (member.paused.then_some(ExitObstacle::Paused))
                 .or(member.is_cut_off().then_some(ExitObstacle::Network)),
-            has_slow_fsync: !member.slow_fsyncs.is_empty(),
-        });
-        drop(members);
-        let data = self.mark_removed(name).await?;
-        if let Some(removal) = removal {
-            let mut removals = self
-                .inner
-                .removals
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
-            removals.spawn(async move {
-                if removal.follow().await? {
-                    data.make_sparse().await;
-                }
-                Ok(())
-            });
-        }
-        Ok(())
+            has_slow_fsync,
+            learn_limit: if has_slow_fsync {
+                EXIT_LIMIT
+            } else {
+                learn_limit
+            },
+        }))
     }
 
     /// Waits until every removed member has exited, or has been recorded as not exiting.
@@ -96,9 +147,8 @@ impl Removal {
         self.cluster.upgrade().map(|inner| Cluster { inner })
     }
 
-    /// Waits for a removed member to exit. If it does not, records that and kills it. Returns whether the process is
-    /// gone.
-    async fn follow(mut self) -> anyhow::Result<bool> {
+    /// Waits for a removed member to exit. If it does not, records that and kills it. Returns whether it was killed.
+    async fn wait_or_kill(mut self) -> anyhow::Result<bool> {
         let obstacle = match self.obstacle {
             Some(obstacle) => Some(obstacle),
             None => self.wait().await?,
@@ -119,21 +169,16 @@ impl Removal {
             // It may have exited in the meantime.
             let _ = self.process.kill();
             inner.recorder.observe(no_exit).await?;
+            return Ok(true);
         }
-        // Even SIGKILL waits for a stalled fsync.
-        Ok(timeout(POLL, self.process.exit()).await.is_ok())
+        Ok(false)
     }
 
     /// Waits until the removed member's process exits or its time limit expires. Returns what kept it from exiting, if
     /// that is known.
     async fn wait(&mut self) -> anyhow::Result<Option<ExitObstacle>> {
-        let learn_limit = if self.has_slow_fsync {
-            EXIT_LIMIT
-        } else {
-            LEARN_LIMIT
-        };
         let began = Instant::now();
-        let mut deadline = began + learn_limit;
+        let mut deadline = began + self.learn_limit;
         let (mut has_learned, mut had_network_fault) = (false, false);
         let (mut disk_operations, mut last_io) = (0, Instant::now());
         while Instant::now() < deadline {
@@ -169,7 +214,7 @@ impl Removal {
             Some(ExitObstacle::ArmedFault)
         } else if had_network_fault {
             Some(ExitObstacle::Network)
-        } else if self.waits.starved().contains(&self.member) {
+        } else if self.waits.is_starved(&self.member) {
             Some(ExitObstacle::Machine)
         } else if self.has_slow_fsync {
             Some(ExitObstacle::SlowFsync)

@@ -71,6 +71,10 @@ impl Waits {
         starved.map(|(name, ..)| name.clone()).collect()
     }
 
+    pub(crate) fn is_starved(&self, member: &str) -> bool {
+        self.starved().iter().any(|starved| starved == member)
+    }
+
     /// Runs `future`, and estimates from above how long the machine has delayed it: the time in which a member waited for
     /// a CPU or its disk, or the harness itself was late.
     pub(crate) async fn with_delay<T>(&self, future: impl Future<Output = T>) -> (T, Duration) {

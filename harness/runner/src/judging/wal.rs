@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use checker::history::Folder;
+use checker::history::{Folder, Request};
 use checker::run::{Run, WalEntry, unexplained_revision};
 use checker::verdict::{Guarantee, Judgement};
 
@@ -50,5 +50,10 @@ pub(super) fn read_from_members(dir: &Path, run: &Run<'_>, judgement: &Judgement
         .into_iter()
         .map(|(name, dir)| (name, dir.join("data")))
         .collect();
-    inspect::witness_entries(&members, &leases, &revisions)
+    // A request that failed or timed out may have come after the leader's own revocation.
+    let requested = run.ops.iter().filter_map(|op| match op.request {
+        Request::LeaseRevoke { id } if op.response().is_some() => Some(*id),
+        _ => None,
+    });
+    inspect::witness_entries(&members, &leases, &requested.collect(), &revisions)
 }

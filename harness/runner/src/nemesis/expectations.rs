@@ -180,8 +180,8 @@ impl Nemesis {
             Reading::NotExported(observed) => bail!("{subject} on {member}: {observed}"),
             Reading::Unmet(observed) => {
                 ensure!(
-                    within.is_zero() || waits.starved().is_empty(),
-                    "{subject}: observed {observed}, but the machine starved members of CPU"
+                    within.is_zero() || !waits.is_starved(member),
+                    "{subject}: observed {observed}, but the machine starved {member} of CPU"
                 );
                 return self.record_claim(claim, observed, false).await;
             }

@@ -10,18 +10,17 @@
 //! has a fault that is still armed, is held by `delay_threads` for a quarter of the time, cannot reach a peer, or waits
 //! for the machine's disk. The summary then says why.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::bail;
 use api::errors::is_member_not_found;
-use checker::history::{
-    Bytes, ClusterRequest, FileChange, Purpose, RangeRequest, Request, Response,
-};
+use checker::history::{ClusterRequest, FileChange, Purpose, Request, Response};
 use futures_util::future::{join_all, try_join_all};
 use scenarios::plan::{DelayThreads, Plan, SurveyScope};
 use scenarios::stores::{Feature, lacks};
 
 use super::{Nemesis, RESTART_LIMIT, STEP_LIMIT};
+use crate::workload::admin::ready_read;
 use crate::workload::content::reads_around_preload;
 use crate::workload::wind_down;
 
@@ -172,22 +171,18 @@ impl Nemesis {
     /// Starts a removed member, and sends it reads until it exits. It is killed if it keeps running.
     async fn start_removed(&self, member: &str) -> anyhow::Result<String> {
         let cluster = self.admin.cluster();
-        cluster.prepare_removed(member, false).await?;
-        cluster.spawn(member, None).await?;
-        let start = Instant::now();
-        while start.elapsed() < wind_down::ALTERED_LIMIT {
-            if let Some(exit) = cluster.planned_exit(member).await {
-                return Ok(exit);
+        let exit = cluster.start_removed(member).await?;
+        let reads = async {
+            while cluster.is_running(member).await {
+                self.admin
+                    .ask(Purpose::Nemesis, 0, member, ready_read())
+                    .await?;
+                tokio::time::sleep(REMOVED_POLL).await;
             }
-            let read = Request::Range(RangeRequest {
-                key: Bytes::from("gauntlet/ready"),
-                ..Default::default()
-            });
-            self.admin.ask(Purpose::Nemesis, 0, member, read).await?;
-            tokio::time::sleep(REMOVED_POLL).await;
-        }
-        cluster.kill(member).await?;
-        Ok(format!("{member} kept running, and was killed"))
+            Ok(())
+        };
+        let (outcome, ()) = tokio::try_join!(exit, reads)?;
+        Ok(outcome)
     }
 
     /// Kills all members, and restarts one as a cluster of its own.

@@ -7,8 +7,8 @@ use api::errors::is_compacted;
 use checker::history::StepOutcome;
 use checker::history::words::count;
 use checker::history::{
-    Access, AuthRequest, Bytes, ErrorOrigin, EventKind, MaintenanceRequest, Outcome, Purpose,
-    PutRequest, Request, Response, TxnOp, TxnRequest,
+    Access, AuthRequest, Bytes, ErrorOrigin, MaintenanceRequest, Outcome, Purpose, PutRequest,
+    Request, Response, TxnOp, TxnRequest,
 };
 use checker::run::{Class, class_of, error_text, is_last_word};
 
@@ -221,11 +221,6 @@ impl Nemesis {
             .await?;
         if put.1.response().is_none() {
             return Ok(put);
-        }
-        // A watch that asks only for deletes must stay open until it has this one.
-        if let Some(header) = revoked.1.response().and_then(Response::header) {
-            let writes = self.admin.recent_writes();
-            writes.add_event(header.revision, EventKind::Delete, &key);
         }
         Ok(revoked)
     }

@@ -88,8 +88,8 @@ impl Nemesis {
             format!("its expiry within {age:.1?}")
         } else {
             ensure!(
-                waits.starved().is_empty(),
-                "an idle token did not expire, but the machine starved members of CPU"
+                !waits.is_starved(member),
+                "an idle token did not expire, but the machine starved {member} of CPU"
             );
             format!("a valid token after {age:.1?}")
         };

@@ -2,7 +2,7 @@
 //!
 //! A new violation is never retried, because a later pass would not disprove it. An inconclusive scenario is retried
 //! alone, since a busy machine is the usual cause. A different bug does not make up for a missed one. On the user's own
-//! build, a scenario that has a rare bug is repeated, and fails if the failure has too high a rate of [`recurrence`].
+//! build, a run that has a rare bug is repeated, and its scenario fails if the failure has too high a rate of [`recurrence`].
 //!
 //! Each parallel run needs 512 MiB of free memory, and waits until the disk has 800 MiB for it. A known bug's run is
 //! kept without the members' data directories, so that the artifact stays small. The nightly suite extends one of each
@@ -11,7 +11,7 @@
 mod recurrence;
 pub(crate) mod split;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -92,9 +92,25 @@ struct Planned<'a> {
     is_large: bool,
 }
 
-/// A run to execute, with the index of its scenario-and-store pair in the suite. The index is `None` for the positive
-/// control, which checks that a planted bug is detected.
-type Next<'a> = (Option<usize>, Cell<'a>);
+/// A run to execute.
+struct Next<'a> {
+    cell: Cell<'a>,
+    /// The index of its scenario-and-store pair in the suite. `None` for the positive control, which checks that a planted bug
+    /// is detected.
+    index: Option<usize>,
+    /// Whether it repeats a run to measure a [`recurrence`].
+    is_repeat: bool,
+}
+
+impl<'a> Next<'a> {
+    fn new(index: Option<usize>, cell: Cell<'a>) -> Self {
+        Self {
+            cell,
+            index,
+            is_repeat: false,
+        }
+    }
+}
 
 impl<'a> Work<'a> {
     pub fn run(&mut self) -> anyhow::Result<()> {
@@ -133,12 +149,13 @@ impl<'a> Work<'a> {
         let control = |number: u64| {
             let mut cell = Cell::new(&scenario, &embedded, 1 + number, out);
             cell.bug = Some(CONTROL.0);
-            (None, cell)
+            Next::new(None, cell)
         };
         let usual = |number: u64, index: usize| {
-            let mut cell = planned[index].cell.clone();
-            cell.seed = first_seed.wrapping_add(number);
-            (Some(index), planned[index].variation.apply(cell))
+            let seed = planned[index]
+                .variation
+                .shift(first_seed.wrapping_add(number));
+            Next::new(Some(index), planned[index].with_seed(seed))
         };
         let has_time = |time_ms: &u64| {
             let over = Instant::now() + Duration::from_millis(*time_ms);
@@ -148,7 +165,7 @@ impl<'a> Work<'a> {
             let long_ms = planned[index].long_ms;
             let long_ms = long_ms.filter(|_| number % LONG_EVERY == 1);
             let mut next = usual(number, index);
-            next.1.overrides.time_ms = long_ms.filter(has_time);
+            next.cell.overrides.time_ms = long_ms.filter(has_time);
             next
         };
         let (large, small): (Vec<_>, Vec<_>) =
@@ -198,9 +215,11 @@ impl<'a> Work<'a> {
         }
         for _ in 0..recurrence::ROUNDS_MAX {
             let repetitions = self.repetitions().into_iter();
-            let runs: Vec<_> = repetitions
-                .map(|(number, index)| usual(number, index))
-                .collect();
+            let repeat = |(index, seed): (usize, u64)| Next {
+                is_repeat: true,
+                ..Next::new(Some(index), planned[index].with_seed(seed))
+            };
+            let runs: Vec<_> = repetitions.map(repeat).collect();
             self.board.all = self.board.finished + runs.len() as u64;
             self.execute(jobs, runs, &can_repeat, save)?;
         }
@@ -227,25 +246,27 @@ impl<'a> Work<'a> {
             .collect()
     }
 
-    /// The number and the pair of each run that is needed next to decide the rate of a rare bug. A job that fails anyway
+    /// The pair and the seed of each run that is needed next to decide the rate of a rare bug. A job that fails anyway
     /// needs none.
-    fn repetitions(&self) -> Vec<(u64, usize)> {
+    fn repetitions(&self) -> Vec<(usize, u64)> {
         let cells = &self.suite.cells;
         if self.suite.ended.is_some() || cells.iter().any(|cell| is_final_surprise(cell.outcome)) {
             return Vec::new();
         }
-        let mut runs = BTreeSet::new();
+        let mut counts = BTreeMap::new();
         for (index, recurrence) in self.recurrences() {
             match recurrence.rate() {
                 Rate::Rare => {}
                 Rate::Frequent => return Vec::new(),
                 Rate::Undecided(needed) => {
-                    let next = cells[index].runs.len();
-                    runs.extend((next..next + needed).map(|number| (number as u64, index)));
+                    let count = counts.entry((index, recurrence.seed)).or_default();
+                    *count = needed.max(*count);
                 }
             }
         }
-        runs.into_iter().collect()
+        let runs = counts.into_iter();
+        runs.flat_map(|(run, count)| std::iter::repeat_n(run, count))
+            .collect()
     }
 
     /// Turns the runs that a rare bug excuses too often into failures, and rewrites the report of the first.
@@ -341,10 +362,10 @@ impl<'a> Work<'a> {
         can_repeat: &std::cell::Cell<bool>,
         save: &mut dyn FnMut(&Suite),
     ) -> anyhow::Result<()> {
-        let execute = |(_, cell): &mut Next<'_>| outcome_of(cell);
-        let end = run(jobs, self.out, runs, execute, |(index, cell), outcome| {
-            match index {
-                Some(index) => self.record(index, &cell, outcome, save)?,
+        let execute = |next: &mut Next<'_>| outcome_of(&next.cell, next.is_repeat);
+        let end = run(jobs, self.out, runs, execute, |next, outcome| {
+            match next.index {
+                Some(index) => self.record(index, &next.cell, outcome, save)?,
                 None => record_control(outcome, &mut self.suite.control)?,
             }
             self.uploader.retry_if_due();
@@ -489,6 +510,13 @@ fn is_final_surprise(outcome: Rating) -> bool {
 }
 
 impl Planned<'_> {
+    fn with_seed(&self, seed: u64) -> Cell<'_> {
+        self.variation.apply(Cell {
+            seed,
+            ..self.cell.clone()
+        })
+    }
+
     fn unrun(&self) -> suite::Cell {
         suite::Cell {
             scenario: self.cell.scenario.name.clone(),
@@ -502,12 +530,17 @@ impl Planned<'_> {
 }
 
 /// Runs one scenario on one store. Every error except an interruption by a signal becomes an outcome.
-fn outcome_of(cell: &Cell<'_>) -> anyhow::Result<Outcome> {
+fn outcome_of(cell: &Cell<'_>, is_repeat: bool) -> anyhow::Result<Outcome> {
     let _running = Running::start(&cell.scenario.name);
     let outcome = cell.prepare().and_then(|mut ready| {
         if let Some(time_ms) = cell.overrides.time_ms {
             let time = typed_time(Duration::from_millis(time_ms));
             ready.plan.typed = vec![cell.scenario.argument().into(), time];
+        }
+        if is_repeat {
+            ready
+                .plan
+                .omit_delays("the run repeats one that had a rare bug");
         }
         ready.run_in_suite()
     });

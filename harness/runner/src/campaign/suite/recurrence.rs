@@ -1,23 +1,25 @@
 //! Decides whether a failure is too frequent to be the rare bug whose evidence it has.
 //!
 //! A regression can leave the same evidence as a race in the same code. Only the rate then tells them apart, so a job on
-//! the user's own build repeats the scenario with new seeds, until enough runs have had the failure or have lacked it.
+//! the user's own build repeats the first run that had the failure, until enough repeats have had it or have lacked it. They have
+//! its seed, and so its cluster, victims and traffic. They have no delays, which would provoke the race.
 
 use reports::suite::{Cell, Outcome, Run};
 use scenarios::bugs::{self, Bug};
 
-/// A failure is frequent if this many runs have it, and those are more than two thirds of the conclusive runs.
-const FAILURES_MIN: usize = 6;
+/// A failure is frequent if this many runs have it, including the first.
+const FAILURES_MIN: usize = 4;
 
 /// This many conclusive runs without the failure end the repetitions.
-const PASSES_MIN: usize = 3;
+const PASSES_MIN: usize = 4;
 
 /// The most rounds of repetitions. Each has at least one run, so only inconclusive runs can leave a rate undecided.
 pub(super) const ROUNDS_MAX: usize = FAILURES_MIN + PASSES_MIN - 2;
 
-/// How often the conclusive runs of one scenario on one store had a rare bug's failure.
+/// How often the conclusive runs of one plan on one store had a rare bug's failure.
 pub(super) struct Recurrence {
     pub(super) bug: &'static Bug,
+    pub(super) seed: u64,
     failures: usize,
     passes: usize,
 }
@@ -33,26 +35,26 @@ pub(super) enum Rate {
 impl Recurrence {
     /// One for each rare bug that excuses a run of the cell.
     pub(super) fn all_of(cell: &Cell) -> Vec<Self> {
-        let conclusive = || {
-            let runs = cell.runs.iter();
-            runs.filter(|run| run.outcome == Outcome::Passed || run.has_only_known_bugs())
-        };
         let of_bug = |bug| {
-            let failures = conclusive().filter(|run| is_excused_by(run, bug)).count();
-            Self {
+            let first = cell.runs.iter().find(|run| is_excused_by(run, bug))?;
+            let same_plan = || cell.runs.iter().filter(|run| run.seed == first.seed);
+            let failures = same_plan().filter(|run| is_excused_by(run, bug)).count();
+            let conclusive = same_plan()
+                .filter(|run| run.outcome == Outcome::Passed || run.has_only_known_bugs());
+            Some(Self {
                 bug,
+                seed: first.seed.parse().ok()?,
                 failures,
-                passes: conclusive().count() - failures,
-            }
+                passes: conclusive.count() - failures,
+            })
         };
         rare_bugs(&cell.bugs, &cell.scenario)
-            .map(of_bug)
-            .filter(|recurrence| recurrence.failures > 0)
+            .filter_map(of_bug)
             .collect()
     }
 
     pub(super) fn rate(&self) -> Rate {
-        if self.failures >= FAILURES_MIN && self.failures > 2 * self.passes {
+        if self.failures >= FAILURES_MIN {
             Rate::Frequent
         } else if self.passes >= PASSES_MIN {
             Rate::Rare
@@ -94,17 +96,18 @@ mod tests {
 
     use super::*;
 
-    /// The rate of #18055 in runs that had it (`k`), passed (`p`) or were inconclusive (`?`).
+    /// The rate of #18055 in runs that had it (`k`), passed (`p`) or were inconclusive (`?`). Capitals have another seed.
     fn rate(scenario: &str, outcomes: &str) -> Option<Rate> {
         let bugs = json!([{"name": "#18055"}]);
         let story = json!({"verdict": "violated", "scenario": "", "store": "", "sentence": "", "bugs": bugs});
-        let run = |letter| {
-            let (outcome, story) = match letter {
+        let run = |letter: char| {
+            let seed = if letter.is_uppercase() { "2" } else { "1" };
+            let (outcome, story) = match letter.to_ascii_lowercase() {
                 'k' => ("known", Some(&story)),
                 'p' => ("kept", None),
                 _ => ("undecided", None),
             };
-            json!({"seed": "1", "outcome": outcome, "exit": 0, "summary": "", "time_to_verdict_ms": 0, "story": story})
+            json!({"seed": seed, "outcome": outcome, "exit": 0, "summary": "", "time_to_verdict_ms": 0, "story": story})
         };
         let runs: Vec<_> = outcomes.chars().map(run).collect();
         let cell = json!({"scenario": scenario, "title": "", "store": 0, "outcome": "known", "bugs": bugs, "runs": runs});
@@ -116,14 +119,14 @@ mod tests {
     fn runs_are_repeated_until_enough_have_the_failure_or_lack_it() {
         for (outcomes, expected) in [
             ("k", Rate::Undecided(3)),
-            ("kpp?", Rate::Undecided(1)),
-            ("kkkkk??", Rate::Undecided(1)),
-            ("kppp", Rate::Rare),
-            ("kkkkkppp", Rate::Rare),
-            ("kkkkkkppp", Rate::Rare),
-            ("kkkkkk", Rate::Frequent),
-            ("kpkpkkkk", Rate::Frequent),
-            ("kkkkkkkppp", Rate::Frequent),
+            ("PPPPk", Rate::Undecided(3)),
+            ("kKKKKK", Rate::Undecided(3)),
+            ("kppp?", Rate::Undecided(1)),
+            ("kkk??", Rate::Undecided(1)),
+            ("kpppp", Rate::Rare),
+            ("kkkpppp", Rate::Rare),
+            ("kkkk", Rate::Frequent),
+            ("kpkpkpk", Rate::Frequent),
         ] {
             assert_eq!(rate("mine", outcomes), Some(expected), "{outcomes}");
         }

@@ -15,7 +15,7 @@ use scenarios::plan::DelayThreads;
 use tokio::sync::oneshot;
 
 use super::{Fault, FaultWatcher, WatchedFault};
-use crate::cluster::{Cluster, DelayedProcess};
+use crate::cluster::{Cluster, DelayedProcess, SITES_MAX};
 use crate::nemesis::Nemesis;
 
 /// How often a stopped member is checked for a new process.
@@ -36,6 +36,13 @@ impl Nemesis {
         let cluster = self.admin.cluster();
         for target in targets {
             let process = cluster.delay_threads(target, delays).await?;
+            if process.as_ref().is_some_and(|process| process.is_sample) {
+                let why = format!("a sample of {SITES_MAX} breakpoints was set");
+                self.admin
+                    .recorder()
+                    .note_left_out("delays at some lines", &why)
+                    .await?;
+            }
             let mut member = DelayedMember {
                 watcher: self.fault_watcher(step, &delays.fault),
                 cluster: cluster.clone(),
@@ -73,6 +80,12 @@ impl Nemesis {
         let end_delays = async {
             if self.is_armed(DelayThreads::OF_COMPARISON).await {
                 self.clear_armed(DelayThreads::OF_COMPARISON).await?;
+                let why =
+                    format!("they were ended early, since a step took over {DELAYED_STEP_MAX:?}");
+                self.admin
+                    .recorder()
+                    .note_left_out("later delays", &why)
+                    .await?;
             }
             anyhow::Ok(())
         };

@@ -8,7 +8,7 @@ mod sleeps;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{anyhow, bail};
 use checker::history::{FaultAction, FaultPhase};
@@ -28,6 +28,9 @@ use crate::cluster::{Armed, Happening, Happenings, hold_time, tracer_killed};
 
 /// Maximum number of hits recorded per armed fault. Further hits are only counted.
 const HITS_RECORDED_MAX: u64 = 20;
+
+/// Further hits are recorded at this interval, so that the records show for how long the fault fired.
+const LATER_HITS_INTERVAL: Duration = Duration::from_millis(500);
 
 const KILL_LIMIT: Duration = Duration::from_secs(10);
 
@@ -393,6 +396,7 @@ impl FaultWatcher {
         });
         let mut hits = 0;
         let mut recorded = 0;
+        let mut last_record = Instant::now();
         loop {
             let happening = tokio::select! {
                 biased;
@@ -425,7 +429,9 @@ impl FaultWatcher {
                     self.count(times, self.kills.then_some(&armed.process))
                         .await;
                     recorded += 1;
-                    (recorded <= HITS_RECORDED_MAX).then(|| {
+                    let is_due = last_record.elapsed() >= LATER_HITS_INTERVAL;
+                    (recorded <= HITS_RECORDED_MAX || is_due).then(|| {
+                        last_record = Instant::now();
                         let mut detail = format!("{}: hit {number}", self.fault);
                         let Some((thread, path)) = at else {
                             return (StepResult::of_hit(HitKind::Failpoint, None), detail);

@@ -73,7 +73,7 @@ impl<'a> Sampler<'a> {
         };
         let result = tokio::select! {
             result = traffic => result,
-            never = leases::poll(self.admin, self.plan) => match never {},
+            never = leases::poll(self.admin, self.plan, clients) => match never {},
             Err(error) = scheduler.poll() => return Err(error),
             Err(error) = health::poll(self.admin, self.plan, &self.at_start, clients, &pending) => return Err(error),
         };

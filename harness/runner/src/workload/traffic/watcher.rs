@@ -220,6 +220,7 @@ impl Watches {
             || is_permission_denied(&response.cancel_reason);
         self.shared.seen.saw(response.header.revision);
         self.shared.seen.compacted(response.compact_revision);
+        self.shared.seen.writes.add_delivered(&response.events);
         if response.events.is_empty() && !response.created && !response.canceled {
             self.shared.seen.has_progress.store(true, Ordering::Relaxed);
         }

@@ -280,17 +280,7 @@ pub async fn read_final_state(admin: &Admin, plan: &Plan, leases: &[i64]) -> any
     if !lacks(plan, Feature::AtomicExpiry) {
         revoke(admin, leases).await?;
     }
-    let put = Request::Put(PutRequest {
-        key: Bytes::from("gauntlet/last"),
-        value: Bytes::from("last"),
-        ..Default::default()
-    });
-    if let Err(error) = admin.insist(Purpose::WindDown, put, limit).await {
-        admin
-            .recorder()
-            .note(format!("the last put failed: {error:#}"))
-            .await?;
-    }
+    put_last(admin, "last", limit).await?;
     let members = admin.cluster().names().await;
     // A cluster with other writers never settles.
     let statuses = if admin.cluster().is_shared() {
@@ -464,6 +454,30 @@ async fn revoke(admin: &Admin, leases: &[i64]) -> anyhow::Result<()> {
     Ok(())
 }
 
+async fn put_last(admin: &Admin, value: &str, limit: Duration) -> anyhow::Result<()> {
+    let put = Request::Put(PutRequest {
+        key: Bytes::from("gauntlet/last"),
+        value: Bytes::from(value),
+        ..Default::default()
+    });
+    if let Err(error) = admin.insist(Purpose::WindDown, put, limit).await {
+        let note = format!("the last put failed: {error:#}");
+        admin.recorder().note(note).await?;
+    }
+    Ok(())
+}
+
+/// Whether a member has the newest revision, but not the newest applied index. After a snapshot, etcd reports its old index until
+/// it applies another entry.
+fn has_outdated_index(statuses: &[Option<StatusResponse>]) -> bool {
+    let points = || {
+        let statuses = statuses.iter().flatten();
+        statuses.map(|status| (status.header.revision, status.raft_applied_index))
+    };
+    let newest = points().max().unwrap_or_default();
+    points().any(|(revision, index)| revision == newest.0 && index < newest.1)
+}
+
 /// Polls Status on all members until two consecutive rounds report the same revisions and applied indexes, and all
 /// running members have the same applied index.
 async fn wait_at_rest(
@@ -493,7 +507,11 @@ async fn wait_at_rest(
         };
         let mut indexes: Vec<_> = now.iter().flatten().map(|s| s.raft_applied_index).collect();
         indexes.dedup();
-        let at_rest = all && indexes.len() <= 1 && figures(&before) == figures(&now);
+        let is_unchanged = all && figures(&before) == figures(&now);
+        let at_rest = is_unchanged && indexes.len() <= 1;
+        if is_unchanged && has_outdated_index(&now) && start.elapsed() < REST_LIMIT / 2 {
+            put_last(admin, &format!("last-{round}"), REST_LIMIT).await?;
+        }
         before = now;
         if at_rest || start.elapsed() > retry_limit(admin, REST_LIMIT) {
             break;

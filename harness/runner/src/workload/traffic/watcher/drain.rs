@@ -48,7 +48,7 @@ impl StreamWatch {
             start => start,
         };
         let outstanding = start.max(self.next).max(after + 1)..=reached;
-        self.watch_id.is_some() && seen.writes.last_for(&self.request, outstanding).is_some()
+        self.watch_id.is_some() && seen.writes.has_event_for(&self.request, outstanding)
     }
 }
 
