@@ -285,7 +285,9 @@ mod tests {
     fn a_member_can_be_rolled_back_until_all_are_upgraded() {
         let leap = |upgraded: &[&str], last: &str| {
             let swap = |target, version| {
-                format!("{{ do = 'swap', target = '{target}', store = 'etcd@{version}' }},")
+                format!(
+                    "{{ do = 'swap', target = '{target}', store = 'etcd@{version}' }}, {{ do = 'rolling_restart', target = '{target}' }},"
+                )
             };
             let steps: String = upgraded
                 .iter()

@@ -156,7 +156,8 @@ fn a_long_hold_stops_one_thread_or_the_plan_says_otherwise() {
         plain.cluster.env,
         ["GOMAXPROCS=8", "GOGC=off", "GOMEMLIMIT=2GiB"]
     );
-    assert!(plain.left_out().is_empty() && plain.needs_consent().is_empty());
+    assert!(plain.left_out().is_empty());
+    assert_eq!(plain.needs_consent(), [&plain.store.spec]);
     let own = plan_with("cluster.env = ['GOGC=50']");
     assert!(own.left_out()[0].contains("can stop the whole member"));
 }

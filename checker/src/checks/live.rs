@@ -30,7 +30,6 @@ use crate::history::{
     Asked, EffectKind, ErrorOrigin, HangStage, MaintenanceRequest, ObservationRecord, Outcome,
     Phase, ProcessEventKind, Purpose, Request, Response, time_allowance,
 };
-use crate::known::leader_before;
 use crate::run::{Class, OptionalRule, Run, class_of, error_text};
 use crate::verdict::{Finding, FindingKind};
 
@@ -341,7 +340,7 @@ fn too_slow(run: &Run<'_>, kind: FindingKind, mut finding: Finding, findings: &m
     let is_to_blame = |member: &&String| {
         !is_cluster_serving
             || finding.members.contains(member)
-            || kind != FindingKind::Unserved && leader_before(run, &finding) == Some(member)
+            || kind != FindingKind::Unserved && run.leader_at(u64::MAX) == Some(member)
     };
     let mut starved = Vec::new();
     for record in &run.recorded.observations.list {

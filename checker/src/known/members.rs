@@ -127,13 +127,7 @@ pub(super) fn every_member(run: &Run<'_>) -> Names {
 
 /// The last member that was seen to lead before a finding.
 pub(crate) fn leader_before<'a>(run: &Run<'a>, finding: &Finding) -> Option<&'a str> {
-    leader_at(run, finding.at.unwrap_or(u64::MAX))
-}
-
-/// The last member that was seen to lead by this time.
-pub(super) fn leader_at<'a>(run: &Run<'a>, time: u64) -> Option<&'a str> {
-    let earlier = run.leaders().filter(|status| status.call <= time);
-    Some(earlier.max_by_key(|status| status.call)?.member)
+    run.leader_at(finding.at.unwrap_or(u64::MAX))
 }
 
 /// The members that a finding names, or whose responses it cites.

@@ -244,6 +244,12 @@ impl<'a> Run<'a> {
         })
     }
 
+    /// The last member that was seen to lead by this time.
+    pub(crate) fn leader_at(&self, time: u64) -> Option<&'a str> {
+        let earlier = self.leaders().filter(|status| status.call <= time);
+        Some(earlier.max_by_key(|status| status.call)?.member)
+    }
+
     pub fn crash_states(&self) -> Option<&'a crate::history::CrashStates> {
         self.recorded
             .observations

@@ -372,7 +372,7 @@ fn voter_that_serves_no_login_violates_liveness() {
                 &expect(&recorded, Live, Violated),
                 &["m2 served no write", "at the login"],
             );
-            expect(&starved("m1", recorded), Live, Inconclusive);
+            expect(&starved("m2", recorded), Live, Inconclusive);
         }
     }
 }

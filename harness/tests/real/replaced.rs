@@ -88,15 +88,10 @@ fn a_removal_waits_for_the_polls_of_its_target() {
     }
 }
 
+/// An old release loses this race only sometimes, so `released::release_4d3046af` judges a stored run in which it did.
 #[test]
-#[ignore = "needs etcd 3.5.5 and 3.5.37"]
-fn only_old_releases_accept_a_message_for_the_predecessor() {
-    // The bug is a race, which the scenario is listed to win only sometimes.
-    for (store, runs, code) in [("etcd@3.5.5", "4", 5), ("etcd@3.5.37", "1", 0)] {
-        let output =
-            Gauntlet::new().call(&["run", "replace-member", "--store", store, "--runs", runs]);
-        assert_eq!(output.status.code(), Some(code), "{output:?}");
-        let printed = String::from_utf8_lossy(&output.stdout);
-        assert_eq!(printed.contains("PR 17078"), code == 5, "{printed}");
-    }
+#[ignore = "needs etcd 3.5.37"]
+fn a_fixed_release_accepts_no_message_for_the_predecessor() {
+    let output = Gauntlet::new().call(&["run", "replace-member", "--store", "etcd@3.5.37"]);
+    assert_eq!(output.status.code(), Some(0), "{output:?}");
 }

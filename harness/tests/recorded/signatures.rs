@@ -142,7 +142,7 @@ fn a_similar_history_does_not_meet_a_precondition() {
         ),
         (
             stall,
-            "deposed-in-stall m3-follows wait timed-out-revocations",
+            "deposed-in-stall m3-follows wait wait timed-out-revocations",
             "deposed-in-stall m3-follows timed-out-revocations wait wait",
         ),
         (

@@ -236,7 +236,7 @@ pub(super) fn alterations(recorded: &Recorded<'_>) -> Vec<String> {
         .any(|cases| cases.what == checker::judge::DISCARDED_HISTORY)
     {
         sentences.push(
-            "The restore took the data back to that of the backup. The requests that it discarded were checked separately, and are not shown."
+            "The data went back to that of the backup. The requests that the restore discarded were checked separately, and are not shown."
                 .into(),
         );
     }

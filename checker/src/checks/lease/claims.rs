@@ -49,7 +49,7 @@ pub(super) fn judge<'a>(
 struct Life<'a> {
     lease: &'a Lease<'a>,
     certain: CertainLife<'a>,
-    /// The last proof of existence other than a renewal, which can succeed after a revocation.
+    /// The last proof of existence other than a renewal, which can succeed after a revocation, and a list, which is judged here.
     last_sighting: Option<&'a Sighting<'a>>,
     /// The windows of the correct responses that did not find the lease.
     absences: Vec<Window>,
@@ -62,7 +62,7 @@ impl<'a> Life<'a> {
         let sightings = lease
             .sightings
             .iter()
-            .filter(|sighting| !renews(sighting.op));
+            .filter(|sighting| !renews(sighting.op) && *sighting.op.request != Request::LeaseList);
         let doubtful = lease.doubtful(|_| true).map(|op| (op.call, u64::MAX));
         let mut renewals = Vec::from_iter(
             lease

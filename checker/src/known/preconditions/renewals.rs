@@ -4,7 +4,6 @@ use super::stalls::stalls;
 use super::{Trigger, cited};
 use crate::history::words::moment;
 use crate::history::{Request, Response};
-use crate::known::members::leader_at;
 use crate::run::{Class, Op, Run};
 use crate::state::leases::{KeptLeases, SECOND, granted_seconds};
 use crate::verdict::Finding;
@@ -63,7 +62,7 @@ fn is_in_flight(run: &Run<'_>, renewal: &Op<'_>, deadline: u64) -> bool {
             .iter()
             .any(|(start, end)| start <= nearby.end() && end >= nearby.start())
     };
-    let mut members = [renewal.member].into_iter().chain(leader_at(run, deadline));
+    let mut members = [renewal.member].into_iter().chain(run.leader_at(deadline));
     renewal.ret.is_none_or(|ret| ret >= deadline)
         || renewal.class == Class::Unknown && members.any(is_stalled)
 }

@@ -68,7 +68,7 @@ pub(super) fn leader_changed(run: &Run<'_>, finding: &Finding, since: u64) -> Op
     let exits = run.all_processes().filter(|event| {
         event.event != ProcessEventKind::Started
             && (start..=at).contains(&event.at)
-            && members::leader_at(run, event.at) == Some(&event.member)
+            && run.leader_at(event.at) == Some(&event.member)
     });
     let signs = changes.map(Op::latest).chain(exits.map(|exit| exit.at));
     let at = signs.min()?.min(at);

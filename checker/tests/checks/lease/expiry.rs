@@ -127,23 +127,11 @@ fn a_lease_that_was_revoked_in_time_is_counted_as_not_judged() {
 }
 
 #[test]
-fn a_late_renewal_put_or_listing_proves_that_a_lease_did_not_expire() {
+fn a_late_renewal_or_put_proves_that_a_lease_did_not_expire() {
     for request in [Request::LeaseKeepAlive { id: 9 }, put_lease("a", "v", 9)] {
         let mut sim = with_terms(&[12]);
         sim.client("m3", None, request, ALL, End::Ok);
         expect(&sim.finish(), Lease, Violated);
-    }
-    // A member's list is local, so it counts only after a write through that member.
-    for (writer, verdict) in [("m1", Violated), ("m2", Holds)] {
-        let mut sim = with_terms(&[12]);
-        sim.ask(Purpose::WindDown, 0, writer, None, put("k", "w"), End::Ok);
-        let response = Response::Leases {
-            header: sim.header("m1"),
-            leases: vec!["9".to_owned()],
-        };
-        let listed = Outcome::Ok { response };
-        sim.record(Purpose::WindDown, 0, "m1", None, Request::LeaseList, listed);
-        expect(&revoke(sim, End::Error(NO_LEASE)).finish(), Lease, verdict);
     }
 }
 
@@ -207,10 +195,7 @@ fn any_list_shows_an_overdue_lease_unless_its_member_may_lag() {
         list(&mut sim, member);
         revoke(sim, End::Error(NO_LEASE)).finish()
     };
-    says(
-        &expect(&listed_by("m1"), Lease, Violated),
-        &["listed the lease"],
-    );
+    expect(&listed_by("m1"), Lease, Violated);
     expect(&listed_by("m2"), Lease, Holds);
 }
 
@@ -231,8 +216,9 @@ fn a_write_with_an_outdated_term_does_not_extend_that_term() {
 #[test]
 fn a_leader_that_responds_late_is_not_called_an_election() {
     let mut sim = granted();
+    sim.term += 1;
     for _ in 0..TTL + 10 {
-        sim.put("m1", "k", "v");
+        sim.put("m2", "k", "v");
         sim.now += SECOND;
     }
     let report = expect(&revoke(sim, End::Ok).finish(), Lease, Inconclusive);

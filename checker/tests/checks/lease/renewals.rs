@@ -197,7 +197,7 @@ fn a_renewal_that_timed_out_long_before_the_deadline_is_not_the_known_race() {
     for (timeout_at, new) in [(500, 1), (4_200, 0)] {
         let mut history = Builder::default();
         history.op((0, 10), 1, grant(7, 4), granted(1, 7, 4));
-        history.op((11, 20), 1, put_lease("a", "1", 7), put_at(2));
+        history.op((11, 20), 1, put("b", "1"), put_at(2));
         let renewal = Request::LeaseKeepAlive { id: 7 };
         history.op(
             (100, timeout_at),
@@ -206,7 +206,7 @@ fn a_renewal_that_timed_out_long_before_the_deadline_is_not_the_known_race() {
             Ends::Error(14, "etcdserver: request timed out"),
         );
         renew(&mut history, (3_000, 3_100), 4);
-        history.op((6_000, 6_010), 2, get("a"), got(3, &[]));
-        assert_eq!(judged(history, 3, &options).new, new, "{timeout_at}");
+        renew(&mut history, (6_000, 6_010), 0);
+        assert_eq!(judged(history, 2, &options).new, new, "{timeout_at}");
     }
 }
