@@ -31,6 +31,8 @@ mod served;
 #[doc(hidden)]
 pub use self::converges::why_removed_members_are_uncompared;
 use self::findings::Findings;
+#[doc(hidden)]
+pub use self::lease::LEASE_EXPIRATION;
 pub(crate) use self::lease::{CarriedLeases, find_early_expiry, has_lost_lease};
 pub(crate) use self::locks::CarriedLocks;
 pub(crate) use self::permitted::may_forbid_only_reads;

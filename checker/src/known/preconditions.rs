@@ -281,6 +281,8 @@ preconditions! {
         = power_loss::lost_installation, kind: Event, crash: Never, carries: Common;
     SplitCheckpoint "split-checkpoint" "a crash state lies among the commits with which a member saves the checkpoints of leases"
         = crash_states::split_checkpoint, kind: Event, crash: Never, carries: Common;
+    SnapshotSinceLogin "snapshot-since-login" "the finding cites a login, and its member received a snapshot between that login and the finding"
+        = snapshots::snapshot_since_login, kind: Event, crash: Never, carries: Common;
 }
 
 impl Precondition {

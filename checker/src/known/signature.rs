@@ -114,6 +114,7 @@ impl Signature {
         "progress",
         "created",
         "replaced_permission",
+        "outdated_token",
     ];
 
     /// Describes a bug's defect, and the events that must precede it, as an element of

@@ -105,7 +105,7 @@ fn a_wal_without_entries_fails_the_job_after_a_snapshot() {
 }
 
 /// Runs a job on a build that logs a listed bug's fatal line at its first `failures` starts. Also returns the number of runs.
-fn job_with_listed_failure(is_rare: bool, failures: usize) -> (Gauntlet, i32, String, usize) {
+fn job_with_listed_failure(rarity: &str, failures: usize) -> (Gauntlet, i32, String, usize) {
     let gauntlet = Gauntlet::new();
     let dir = gauntlet.out.path();
     let script = format!(
@@ -137,7 +137,7 @@ fn job_with_listed_failure(is_rare: bool, failures: usize) -> (Gauntlet, i32, St
         breaks = ['process-stays-up']
         releases = ['3.5.0..']
         source = 'run'
-        rare = {is_rare}
+        {rarity}
         shows = {{ what = 'fatal-line', says = 'lost a race' }}"
     );
     std::fs::write(dir.join("known.toml"), known).unwrap();
@@ -150,7 +150,7 @@ fn job_with_listed_failure(is_rare: bool, failures: usize) -> (Gauntlet, i32, St
 
 #[test]
 fn a_rare_bug_does_not_excuse_a_frequent_failure() {
-    let (gauntlet, code, printed, runs) = job_with_listed_failure(true, 9);
+    let (gauntlet, code, printed, runs) = job_with_listed_failure("rare = true", 9);
     assert_eq!((code, runs), (1, 4), "{printed}");
     let sentence = "it resembles race, but that bug is rare, and 4 of 4 runs failed in this way";
     assert!(printed.contains(sentence), "{printed}");
@@ -163,13 +163,42 @@ fn a_rare_bug_does_not_excuse_a_frequent_failure() {
 
 #[test]
 fn a_rare_failure_passes_after_four_runs_without_it() {
-    let (_gauntlet, code, printed, runs) = job_with_listed_failure(true, 1);
+    let (_gauntlet, code, printed, runs) = job_with_listed_failure("rare = true", 1);
     assert_eq!((code, runs), (0, 5), "{printed}");
     assert!(printed.contains("Known bugs race"), "{printed}");
 }
 
 #[test]
 fn a_bug_that_is_not_rare_is_not_repeated() {
-    let (_gauntlet, code, printed, runs) = job_with_listed_failure(false, 9);
-    assert_eq!((code, runs), (0, 1), "{printed}");
+    for rarity in ["rare = false", "rare = true\nprovoked_by = ['sleep']"] {
+        let (_gauntlet, code, printed, runs) = job_with_listed_failure(rarity, 9);
+        assert_eq!((code, runs), (0, 1), "{printed}");
+    }
+}
+
+#[test]
+fn a_skipped_cell_does_not_hide_a_bug_that_cannot_be_planted() {
+    let job = "ci --suite explore --nemesis crash-defrag,upgrade --workload kv --bug 14658";
+    let output = Gauntlet::new().call(&job.split(' ').collect::<Vec<_>>());
+    assert_eq!(output.status.code(), Some(64), "{output:?}");
+}
+
+#[test]
+#[ignore = "needs etcd 3.7.5"]
+fn a_token_that_outlives_its_password_fails_the_job() {
+    let gauntlet = Gauntlet::new();
+    write_build_without(&gauntlet, "auth.(*tokenSimple).invalidateUser");
+    write_scenario(
+        &gauntlet,
+        "step = [
+          { do = 'request', when = { writes = 2 }, target = 'm1', call = 'Auth/UserChangePassword', request = { name = 'bob', password = 'correct horse of bob' } },
+          { do = 'sleep', when = { writes = 4 } },
+        ]
+        cluster.members = 1
+        auth.users.bob = ['k/']
+        traffic = { profile = 'writes', prefixes = ['k/'], users = ['bob'], clients = 1, rate = 20, time = '1 s' }",
+    );
+    let (code, printed) = job(&gauntlet, &["mine.toml"]);
+    assert_eq!(code, 1, "{printed}");
+    assert!(printed.contains("with a token from before"), "{printed}");
 }

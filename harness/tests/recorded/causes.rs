@@ -90,6 +90,35 @@ impl Script {
                 self.fault("pause");
                 self.add("successor");
             }
+            "login" => {
+                self.invoke(
+                    "m3",
+                    json!({"op": "authenticate", "user": "alice", "password": "a"}),
+                );
+                self.cite();
+            }
+            "snapshot-since-login" => {
+                self.add("login");
+                self.add("received-snapshot");
+            }
+            "accepted-delete" | "denied-put" => {
+                let op = if cause == "denied-put" {
+                    "put"
+                } else {
+                    "delete"
+                };
+                self.invoke_as_user(json!({"op": op, "key": "a", "value": "v"}));
+                let outcome = if cause == "denied-put" {
+                    json!({"status": "error", "code": 7, "message": "etcdserver: permission denied", "origin": "server"})
+                } else {
+                    let header = json!({"cluster_id": "1", "member_id": "3", "revision": 2, "raft_term": "2"});
+                    json!({"status": "ok", "response": {"op": "delete", "header": header, "deleted": 1}})
+                };
+                let id = self.history.last().expect("the request")["id"].clone();
+                self.history.push(
+                    json!({"type": "return", "id": id, "at": self.now + 1, "outcome": outcome}),
+                );
+            }
             "timed-out-revocations" => self.effect("timed_out_revocations"),
             "own-requests" => self.about.clients = false,
             "unknown-cause" => {}
@@ -295,7 +324,7 @@ impl Script {
             }
 
             "read-during-permission-change" | "read-after-permission-change" => {
-                let revoke = json!({"op": "auth", "change": "user_revoke_role", "user": "alice", "role": "a"});
+                let revoke = json!({"op": "auth", "change": "role_revoke_permission", "role": "a", "key": "a", "range_end": "b"});
                 let read = json!({"op": "range", "key": "a"});
                 if cause == "read-during-permission-change" {
                     self.invoke_as_user(read);

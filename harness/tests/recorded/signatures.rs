@@ -172,6 +172,16 @@ fn a_similar_history_does_not_meet_a_precondition() {
             race,
             "read-during-permission-change received-snapshot",
         ),
+        (
+            race,
+            "read-during-permission-change accepted-delete",
+            "read-during-permission-change accepted-delete denied-put",
+        ),
+        (
+            "snapshot-since-login",
+            "snapshot-since-login",
+            "received-snapshot login",
+        ),
         ("first-events", "first-events", "late-event"),
         ("many-watches", "many-watches", "many-closed-watches"),
     ] {

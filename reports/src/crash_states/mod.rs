@@ -126,8 +126,21 @@ pub(crate) fn about(window: &CrashWindow) -> String {
         Some(FindingKind::WrongRecovery) if !window.wrong_rows.is_empty() => {
             format!("{} {}", window.wrong_rows, when_harmful(window))
         }
-        _ => format!("{text} {}", when_harmful(window)),
+        _ => format!(
+            "{text}{} {}",
+            where_it_crashed(window),
+            when_harmful(window)
+        ),
     })
+}
+
+/// A sentence after a space, if the restarted member left a stack trace.
+fn where_it_crashed(window: &CrashWindow) -> String {
+    let site = checker::checks::crash_site(window.problem.lines.iter().map(String::as_str));
+    match site.split(" < ").next() {
+        None | Some("") => String::new(),
+        Some(function) => format!(" It failed in {function}."),
+    }
 }
 
 /// The rows that a member first committed wrongly.

@@ -3,10 +3,14 @@
 //! Each item has the form `what (why)`. The report shows all of it. The terminal has one line, and omits the reasons
 //! if they do not fit. A suite lists equal items of its runs once, so items have no counts that vary.
 
+use std::collections::BTreeSet;
+
 use checker::history::words::{and, printable};
-use checker::history::{CrashStates, Effect, EffectKind, NoExit, ObservationRecord, Uncompared};
-use checker::verdict::{Guarantee, Judgement, Verdict};
-use scenarios::plan::Plan;
+use checker::history::{
+    CrashStates, Effect, EffectKind, FaultAction, NoExit, ObservationRecord, Uncompared,
+};
+use checker::verdict::{Cases, Guarantee, Judgement, Verdict};
+use scenarios::plan::{Action, Plan};
 
 use crate::Report;
 
@@ -22,8 +26,11 @@ pub(super) fn of_plan(plan: &Plan, judgement: &Judgement) -> Vec<String> {
             gaps.push(format!("watches ({})", check.summary));
         }
     }
-    gaps.extend(crate::not_checked(judgement));
     gaps.extend(plan.left_out().into_iter().map(str::to_owned));
+    gaps.extend(crate::not_checked(judgement));
+    if has_unjudged_expiry(plan, judgement) {
+        gaps.push("the expiry of leases (none was seen to expire)".into());
+    }
     for avoided in plan.avoided() {
         gaps.push(avoided.replacen(" (", " (avoided because of ", 1));
     }
@@ -31,6 +38,37 @@ pub(super) fn of_plan(plan: &Plan, judgement: &Judgement) -> Vec<String> {
         gaps.push(format!("the flag {flag}"));
     }
     gaps
+}
+
+/// Whether clients took leases, and `lease` holds without having judged an expiry.
+fn has_unjudged_expiry(plan: &Plan, judgement: &Judgement) -> bool {
+    let is_expiry = |cases: &Cases| cases.what == checker::checks::LEASE_EXPIRATION;
+    plan.traffic.profile.weights.lease_grant > 0
+        && judgement.checks.iter().any(|check| {
+            check.verdict == Verdict::Holds
+                && check.coverage.not_judged.iter().any(is_expiry)
+                && !check.coverage.judged.iter().any(is_expiry)
+        })
+}
+
+/// The optional faults that were armed in vain, except for those that [`of_failpoints`] names.
+fn missed_optional_faults<'a>(report: &Report<'a>) -> BTreeSet<&'a str> {
+    let mut armed = BTreeSet::new();
+    let mut hit = BTreeSet::new();
+    for step in report.run.steps() {
+        if let Some(Action::Arm(arm)) = report.plan.steps.get(step.index).map(|step| &step.action)
+            && arm.optional
+            && arm.point.is_none()
+        {
+            let names = if step.kind() == Some(FaultAction::Hit) {
+                &mut hit
+            } else {
+                &mut armed
+            };
+            names.insert(arm.fault.as_str());
+        }
+    }
+    &armed - &hit
 }
 
 /// The gaps that only the records show.
@@ -46,6 +84,11 @@ pub(super) fn of_records(report: &Report<'_>) -> Vec<String> {
     if run.carryover().is_none() {
         for (kind, _) in run.never_succeeded() {
             gaps.push(format!("{kind} (never succeeded for a client)"));
+        }
+        for fault in missed_optional_faults(report) {
+            gaps.push(printable(&format!(
+                "the optional fault {fault} (it was never hit)"
+            )));
         }
     }
     for why in checker::checks::why_removed_members_are_uncompared(report.judgement) {

@@ -2,6 +2,7 @@
 //!
 //! These are warnings and not errors, because a file may have been written for another version.
 
+use checker::history::FaultAction;
 use checker::known::{Signature, is_fingerprint};
 use checker::verdict::FindingKind;
 
@@ -19,7 +20,13 @@ pub(super) fn unknown_values(bug: &Bug, methods: &[&str]) -> Vec<String> {
         .iter()
         .chain(&bug.causes)
         .flat_map(|signature| in_signature(signature, methods));
+    let actions: Vec<_> = FaultAction::ALL
+        .iter()
+        .map(|action| action.name())
+        .collect();
+    let provoking = bug.provoked_by.iter();
     marks
+        .chain(provoking.filter_map(|action| unknown("provoked_by", action, &actions)))
         .chain(signatures)
         .map(|warning| format!("bug {:?}: {warning}", bug.id))
         .collect()

@@ -80,6 +80,9 @@ pub struct Bug {
     /// Whether the bug is a race that few runs lose, except in the scenarios that it lists.
     #[serde(default)]
     rare: bool,
+    /// The actions that make a rare bug frequent.
+    #[serde(default)]
+    provoked_by: Vec<String>,
     pub source: Source,
     /// A violation in one of the bug's scenarios is attributed to the bug only if it has one of these kinds of finding.
     #[serde(default)]
@@ -266,6 +269,13 @@ impl Bug {
     pub fn is_rare_in(&self, scenario: &str) -> bool {
         let mut listed = self.scenarios.iter().chain(&self.sometimes);
         self.rare && listed.all(|name| name != scenario)
+    }
+
+    /// Whether a plan has a step after which the bug is not rare.
+    #[doc(hidden)]
+    pub fn is_provoked_by(&self, plan: &Plan) -> bool {
+        let mut actions = plan.steps.iter().map(|step| step.action.name());
+        actions.any(|action| self.provoked_by.iter().any(|name| name == action))
     }
 
     /// The scenario that best reproduces the bug. `None` if no scenario does so often enough.

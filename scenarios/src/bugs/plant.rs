@@ -24,7 +24,9 @@ pub fn plant(plan: &mut Plan, id: &str) -> Result<Planting, Error> {
     let Some((bug, put_back)) = find(id).and_then(|bug| Some((bug, bug.put_back.as_ref()?))) else {
         let plantable = record().iter().filter(|bug| bug.put_back.is_some());
         let hint = crate::suggest(id, plantable.map(|bug| bug.id.as_str()));
-        return Err(reject(format!("no such bug can be planted{hint}")));
+        return Err(reject(format!(
+            "no such bug can be planted in any release of etcd{hint}"
+        )));
     };
     let version = plan.store.version.trim_start_matches('v');
     let version = Version::parse(version)

@@ -56,6 +56,10 @@ use crate::state::leases::{
 };
 use crate::verdict::{Assumption, Finding, FindingKind, Gap};
 
+/// What the check counts when it judges whether a lease expired in time.
+#[doc(hidden)]
+pub const LEASE_EXPIRATION: &str = "lease expiration";
+
 const NO_LEASE: &str = "no lease was requested in this run";
 
 pub(super) fn check(
@@ -224,7 +228,7 @@ fn judge<'a>(
         .filter(|(id, lease)| lease.was_observed() && lease.ends_in(run, **id))
         .count();
     findings.judged(observed, "lease");
-    findings.judged(expired, "lease expiration");
+    findings.judged(expired, LEASE_EXPIRATION);
     let holds = format!(
         "none of {} ended early; {expired} expired, and none was seen overdue; {} for expired or revoked leases found them gone",
         count(observed, "lease"),
@@ -302,11 +306,11 @@ fn judge_expiry(
             _ if !lease.ends_in(run, *id) => {}
             Expiry::Expired => counts.expired += 1,
             Expiry::Excused => excused += 1,
-            Expiry::NotJudged(gap, why) => findings.not_judged(gap, 1, "lease expiration", why),
+            Expiry::NotJudged(gap, why) => findings.not_judged(gap, 1, LEASE_EXPIRATION, why),
         }
     }
     let why = deadlines.why_excused();
-    findings.not_judged(Gap::Ambiguous, excused, "lease expiration", why);
+    findings.not_judged(Gap::Ambiguous, excused, LEASE_EXPIRATION, why);
     counts.excused += excused;
     if run.boundary().is_none() && counts.excused > 0 && counts.expired == 0 {
         let overdue = count(counts.excused, "lease");

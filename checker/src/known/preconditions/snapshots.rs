@@ -2,8 +2,8 @@
 
 use super::effects::{describe, of_kind};
 use super::membership::{describe_join, joins};
-use super::{Trigger, all_effects, is_concerned, is_faulty, keeps_away, step, steps};
-use crate::history::{EffectKind, ProcessEvent, ProcessEventKind};
+use super::{Trigger, all_effects, cited, is_concerned, is_faulty, keeps_away, step, steps};
+use crate::history::{EffectKind, ProcessEvent, ProcessEventKind, Request};
 use crate::known::members;
 use crate::run::{Run, released};
 use crate::verdict::Finding;
@@ -19,6 +19,19 @@ pub(super) fn leader_received_snapshot(
 ) -> Option<Trigger> {
     let leader = members::leader_before(run, finding)?;
     received_by(run, since, |member| member == leader)
+}
+
+pub(super) fn snapshot_since_login(
+    run: &Run<'_>,
+    finding: &Finding,
+    since: u64,
+) -> Option<Trigger> {
+    let login =
+        cited(run, finding).find(|op| matches!(op.request, Request::Authenticate { .. }))?;
+    received_by(run, since.max(login.call), |member| {
+        member == login.member && is_concerned(finding, member)
+    })
+    .filter(|snapshot| finding.at.is_none_or(|at| snapshot.at <= at))
 }
 
 fn received_by(run: &Run<'_>, since: u64, counts: impl Fn(&str) -> bool) -> Option<Trigger> {

@@ -15,7 +15,9 @@ pub fn plant(plan: &mut Plan, id: &str) -> anyhow::Result<Planting> {
         StoreKind::Embedded => {
             let bug: Bug = id.parse().map_err(|_| {
                 let hint = scenarios::suggest(id, Bug::ALL.iter().map(|bug| bug.id()));
-                usage(format!("--bug {id}: no such bug{hint}"))
+                usage(format!(
+                    "--bug {id}: no such bug can be planted in the embedded store{hint}"
+                ))
             })?;
             let flag = format!("--bug={bug}");
             bugs::note(plan, row(bug), PlantedBy::Flag { flag });

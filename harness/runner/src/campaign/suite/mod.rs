@@ -241,9 +241,19 @@ impl<'a> Work<'a> {
             })
             .flat_map(|(index, cell)| {
                 let all = Recurrence::all_of(cell).into_iter();
-                all.map(move |recurrence| (index, recurrence))
+                all.filter(|recurrence| !self.provokes(&cell.scenario, recurrence))
+                    .map(move |recurrence| (index, recurrence))
             })
             .collect()
+    }
+
+    fn provokes(&self, name: &str, recurrence: &Recurrence) -> bool {
+        let scenario = self.scenarios.iter().find(|scenario| scenario.name == name);
+        let plan =
+            |scenario| scenarios::plan(scenario, recurrence.seed, &Overrides::default()).ok();
+        scenario
+            .and_then(plan)
+            .is_some_and(|plan| recurrence.bug.is_provoked_by(&plan))
     }
 
     /// The pair and the seed of each run that is needed next to decide the rate of a rare bug. A job that fails anyway
