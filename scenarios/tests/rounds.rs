@@ -67,6 +67,10 @@ fn every_scenario_has_a_plan_for_ten_minutes() {
             "force-removed",
             "remove-leader",
             "replace-member",
+            "recovery",
+            "recovery-eager",
+            "recovery-alone",
+            "recovery-extended",
         ]
     );
 }

@@ -167,7 +167,7 @@ fn logins<'a>(run: &Run<'a>, voter: &str, began: u64) -> Vec<&'a Asked> {
         .collect()
 }
 
-/// Those logins, if the voter neither accepted nor rejected any of them.
+/// The same logins, if the voter neither accepted nor rejected any of them.
 fn unserved_logins<'a>(run: &Run<'a>, voter: &str, began: u64) -> Vec<&'a Asked> {
     let logins = logins(run, voter, began);
     if logins.iter().all(|login| is_unavailable(&login.outcome)) {

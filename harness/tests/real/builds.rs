@@ -120,7 +120,7 @@ fn a_minor_bug_is_avoided_except_in_its_own_scenario() {
     let line = gauntlet.run_sound(&["steady", "--store=etcd@3.7.4"]);
     let (_, printed) = call(&gauntlet, &format!("check {}", dir_of(&line).display()));
     assert!(
-        printed.contains("Not covered  keys-only reads"),
+        printed.contains("Not covered  the expiry of leases; keys-only reads"),
         "{printed}"
     );
     let (code, printed) = call(&gauntlet, "run keys-only --store etcd@3.7.4");

@@ -175,7 +175,7 @@ fn an_only_member_that_responds_before_its_sync_is_found_and_its_fix_passes() {
     let (runs, _) = gauntlet.run(&[
         "states-alone-busy",
         "--crash-states=20",
-        "--store=etcd@3.7.4",
+        "--store=etcd@3.7.5",
     ]);
     assert_eq!(
         recovers(&runs[0])["verdict"],
@@ -192,11 +192,11 @@ fn a_wrapper_that_fixes_a_port_passes_and_one_that_moves_the_wal_is_inconclusive
     let metrics = format!("--listen-metrics-urls=http://127.0.0.1:{}", port.port());
     for (flag, expected) in [(metrics.as_str(), 0), ("--wal-dir=data/other", 2)] {
         let gauntlet = with_scenario();
-        call(&gauntlet, "etcd install 3.7.4");
-        let (_, etcd) = call(&gauntlet, "etcd path 3.7.4");
+        call(&gauntlet, "etcd install 3.7.5");
+        let (_, etcd) = call(&gauntlet, "etcd path 3.7.5");
         wrapper(
             &gauntlet,
-            "3.7.4",
+            "3.7.5",
             "--none",
             &format!("exec '{}' {flag} \"$@\"", etcd.trim_end()),
         );

@@ -230,7 +230,7 @@ fn a_member_that_lacks_a_lease_without_keys_is_found() {
         .replace(put, grant);
     std::fs::write(gauntlet.out.path().join("grant.toml"), scenario).unwrap();
     let line = gauntlet.run_until_known("PR 20071", &["./grant.toml", "--store=etcd@3.5.16"]);
-    assert_eq!(line["broken"], serde_json::json!(["lease"]));
+    assert_eq!(line["broken"], serde_json::json!(["converges", "lease"]));
 }
 
 #[test]

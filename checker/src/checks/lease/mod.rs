@@ -56,7 +56,7 @@ use crate::state::leases::{
 };
 use crate::verdict::{Assumption, Finding, FindingKind, Gap};
 
-/// What the check counts when it judges whether a lease expired in time.
+/// The name under which the check's coverage counts expiries.
 #[doc(hidden)]
 pub const LEASE_EXPIRATION: &str = "lease expiration";
 

@@ -399,7 +399,9 @@ async fn add_windows(
         let mut window = found.window.clone();
         let state = found.example;
         let name = timeline.member(state);
-        if found.was_restarted {
+        // Another store's missing sync counts only because the restart behind it failed.
+        let is_sync = window.problem.kind == FindingKind::MissingSync.name();
+        if found.was_restarted || is_sync && !restarter.is_etcd {
             if !controls.contains_key(name) {
                 let intact = timeline.intact_state(name).unwrap_or(state);
                 let failure = restarter

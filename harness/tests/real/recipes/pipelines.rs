@@ -58,7 +58,10 @@ fn prow_runs_the_nightly_suite_and_its_hunt() {
     // The last of as many shards as there are scenarios has one of the shortest.
     let quick = format!(
         "--for 9s --seed 1 --shard {0}/{0}",
-        scenarios::library().len()
+        scenarios::library()
+            .iter()
+            .filter(|it| !scenarios::workloads::is_workload(it))
+            .count()
             + scenarios::large_scenarios().len()
             + nemeses().len() * workloads().len()
     );
