@@ -183,7 +183,7 @@ fn a_long_run_and_a_comparison_of_an_earlier_release_are_reproduced() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.5.5 and 3.5.16"]
+#[ignore = "needs etcd 3.5.5, 3.5.16 and 3.5.37"]
 fn crash_states_damage_and_a_restore_of_an_earlier_release_are_reproduced() {
     let released = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/e5edfa34");
     for (name, store) in [
