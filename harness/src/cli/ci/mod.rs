@@ -307,7 +307,7 @@ const LONG_MS: u64 = 180_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum SuiteName {
-    /// For every change; takes about two minutes.
+    /// For every change; takes about three minutes.
     Smoke,
     /// Every scenario except the slowest and states-*, and a crash at each stage.
     Full,
