@@ -252,6 +252,9 @@ pub struct Kind {
 /// which does far less harm than a write whose comparison is false.
 pub(crate) const FAILURE_BRANCH: &str = "failure_branch";
 
+/// The [`Kind::field`] of a `fatal-line` finding that is a report of Go's race detector.
+pub(crate) const DATA_RACE: &str = "data_race";
+
 impl Kind {
     pub fn new(kind: FindingKind) -> Self {
         Self {

@@ -88,7 +88,7 @@ fn has_header(text: &str, header: &str) -> bool {
 }
 
 /// The offset at which a log line starts in a line of output.
-fn find_log_line(line: &str) -> Option<usize> {
+pub(crate) fn find_log_line(line: &str) -> Option<usize> {
     let mut offsets = line.char_indices().map(|(offset, _)| offset);
     offsets.find(|offset| is_log_line(&line[*offset..]))
 }

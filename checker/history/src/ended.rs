@@ -111,7 +111,7 @@ const SHUTDOWN_ERRORS: [&str; 3] = [
 pub fn is_fatal_line(line: &str) -> bool {
     line.starts_with("panic:")
         || line.starts_with("fatal error:")
-        || line.starts_with("WARNING: DATA RACE")
+        || crate::data_race::starts_race(line)
         || line.contains(r#""level":"fatal""#)
         || line.contains(r#""level":"panic""#)
         || line.contains(r#""level":"dpanic""#)

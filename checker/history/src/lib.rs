@@ -33,6 +33,8 @@ mod clients;
 pub mod crash_report;
 mod crash_states;
 mod damage;
+#[doc(hidden)]
+pub mod data_race;
 mod defects;
 mod duration;
 mod effects;

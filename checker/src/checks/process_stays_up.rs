@@ -8,34 +8,40 @@
 //! A new member that cannot get a current member list exits by design. That is reported, like every exit that a fault
 //! allows, but is not a violation.
 //!
+//! A report of Go's race detector is a violation of its own. It explains no exit, since the process goes on running.
+//!
 //! Recordings from older gauntlet versions do not say which faults acted on a process. In those, a fatal line is
 //! planned if the member was terminated shortly before or after logging it.
+
+use std::collections::HashSet;
 
 use super::allowed::{self, SHUTDOWN_NS};
 use super::findings::{Findings, Rule};
 use crate::history::crash_report::{is_log_line, starts_report};
-use crate::history::words::{count, moment};
+use crate::history::data_race::{accesses, race_message, starts_race};
+use crate::history::words::{and, count, moment};
 use crate::history::{
     Cause, ExitObstacle, FaultRecord, How, LogLine, NoExit, ObservationRecord, Phase, ProcessEvent,
     ProcessEventKind, is_fatal_line, is_panic_line,
 };
 use crate::run::{Roster, Run};
-use crate::verdict::{FailurePhase, Finding, FindingKind, constant_words};
+use crate::verdict::{DATA_RACE, FailurePhase, Finding, FindingKind, constant_words};
 
 /// A removed member can exit this long before the harness records the removal.
 const REMOVAL_NS: u64 = 1_000_000_000;
 const LINES_MAX: usize = 10;
+const CALLERS_MAX: usize = 5;
 const SIGKILL: i32 = 9;
 
 pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     let roster = run.roster();
     let events: Vec<_> = run.all_processes().collect();
-    let lines: Vec<_> = run
+    let (races, lines): (Vec<_>, Vec<_>) = run
         .fatal_lines()
         .filter(|line| !run.awaits_exit(line))
-        .collect();
+        .partition(|line| starts_race(&line.line));
     let stopped = run.phase_at(Phase::Stop).is_some() || run.boundary().is_some();
-    if stopped && events.is_empty() && lines.is_empty() {
+    if stopped && events.is_empty() && lines.is_empty() && races.is_empty() {
         return findings.not_run("no process was observed in this run");
     }
 
@@ -114,6 +120,7 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
             findings.add_violation(FindingKind::FatalLine, logged(line));
         }
     }
+    judge_races(&races, findings);
     let excused = judge_removals(run, findings);
     if !stopped {
         findings.inconclusive(Finding::new(
@@ -134,7 +141,7 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     }
     let figures = [
         ("process_ends", ends as u64),
-        ("fatal_lines", lines.len() as u64),
+        ("fatal_lines", (lines.len() + races.len()) as u64),
     ];
     let exits = count(ends, "process exit");
     let mut holds = vec![match allowed_exits.as_slice() {
@@ -146,6 +153,49 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     }];
     holds.extend(excused);
     findings.finish(holds.join("; "), &figures)
+}
+
+/// Reports each data race once, whichever members had it.
+fn judge_races(reports: &[&LogLine], findings: &mut Findings) {
+    let mut seen = HashSet::new();
+    for report in reports {
+        let says = race_message(&report.line);
+        if !seen.insert(says.clone()) {
+            continue;
+        }
+        let mut title = format!(
+            "{} reported a data race at {}",
+            report.member,
+            moment(report.at)
+        );
+        let mut explanation = Vec::new();
+        let accesses = accesses(&report.line);
+        if let [first, second] = accesses.as_slice() {
+            title = format!("{title}, between {first} and {second}");
+        }
+        if !accesses.is_empty() {
+            let places: Vec<_> = accesses
+                .iter()
+                .map(|access| format!("{access:#}"))
+                .collect();
+            explanation.push(format!("The race detector reported {}.", and(&places)));
+        }
+        for access in accesses.iter().filter(|access| access.frames.len() > 1) {
+            let callers = access.frames.iter().skip(1).take(CALLERS_MAX);
+            let callers: Vec<_> = callers.map(ToString::to_string).collect();
+            explanation.push(format!(
+                "Callers of the {}: {}",
+                access.kind,
+                callers.join(" < ")
+            ));
+        }
+        let mut race = Finding::new(title, explanation)
+            .accusing(&[&report.member])
+            .seen(report.at);
+        race.says = says;
+        race.facts.data_race = true;
+        findings.add_violation(Rule::new(FindingKind::FatalLine, DATA_RACE, ""), race);
+    }
 }
 
 /// Reports members that kept running after their removal from the cluster. If a fault or a slow machine explains that,
@@ -376,11 +426,9 @@ fn unplanned_exit(event: &ProcessEvent, lines: &[&LogLine]) -> Finding {
     explanation.extend(shown.map(|line| format!("Fatal line: {line}")));
     let last = event.last_lines.iter().take(LINES_MAX);
     explanation.extend(last.map(|line| format!("Last lines: {line}")));
-    let races = |line: &String| line.contains("WARNING: DATA RACE");
     let mut broken = Finding::new(title, explanation)
         .accusing(&[&event.member])
         .seen(event.at);
-    broken.facts.data_race = broken.explanation.iter().any(races);
     broken.says = cause.map(fatal_message).unwrap_or_default();
     let lines = fatal
         .iter()

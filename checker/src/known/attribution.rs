@@ -32,7 +32,7 @@ use super::{defects, loss, preconditions};
 use crate::history::words::and;
 use crate::history::{DefectSymptom, Phase, Purpose};
 use crate::run::{Run, released};
-use crate::verdict::{Finding, FindingKind, Guarantee, Kind, Known};
+use crate::verdict::{DATA_RACE, Finding, FindingKind, Guarantee, Kind, Known};
 
 /// A known bug of one of the run's releases.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,9 +66,12 @@ pub enum Frequency {
 }
 
 impl KnownBug {
-    /// Whether the bug can leave a member in a wrong state. Other bugs only make responses wrong.
+    /// Whether the bug can leave a member in a wrong state. Other bugs only make responses wrong, or are only
+    /// reported by the race detector.
     pub(crate) fn damages_state(&self) -> bool {
-        self.breaks.iter().any(|guarantee| guarantee.is_of_state())
+        let is_only_reported = self.breaks == [Guarantee::ProcessStaysUp]
+            && self.shows.iter().any(|shows| shows.field == DATA_RACE);
+        !is_only_reported && self.breaks.iter().any(|guarantee| guarantee.is_of_state())
     }
 
     /// The symptom of the bug's defect, and the signature with its preconditions.

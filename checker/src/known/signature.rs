@@ -8,7 +8,7 @@ use super::releases::Scope;
 use crate::history::words::quote;
 use crate::history::{DefectSymptom, EventKind};
 use crate::run::Run;
-use crate::verdict::{FAILURE_BRANCH, Finding, FindingKind, Guarantee, Kind};
+use crate::verdict::{DATA_RACE, FAILURE_BRANCH, Finding, FindingKind, Guarantee, Kind};
 
 /// A value in [`Kind::options`] of a finding from `gauntlet hunt`. It says that a membership change was sent earlier in
 /// the same session.
@@ -115,6 +115,7 @@ impl Signature {
         "created",
         "replaced_permission",
         "outdated_token",
+        DATA_RACE,
     ];
 
     /// Describes a bug's defect, and the events that must precede it, as an element of
@@ -289,6 +290,7 @@ impl Signature {
             ("", "") => describe(finding.kind.as_ref()?),
             ("", site) => format!("a crash in {site}"),
             (says, _) => match guarantee {
+                _ if finding.facts.data_race => format!("the race detector's report of {says}"),
                 Guarantee::Limits => format!(
                     "a missed limit or expectation that mentions {}",
                     quote(says)

@@ -8,6 +8,7 @@ mod consequences;
 mod converges;
 mod crash_reports;
 mod damaged;
+mod data_races;
 mod defects;
 mod divergence;
 mod durable;

@@ -149,7 +149,11 @@ fn details(recorded: &Recorded<'_>, violation: &Violation<'_>) -> Vec<String> {
             sentences.extend(describe_permission_change(recorded, finding))
         }
         Guarantee::ProcessStaysUp => {
-            sentences.extend(fatal_message(finding));
+            if finding.facts.data_race {
+                sentences.extend(finding.explanation.first().map(|text| printable(text)));
+            } else {
+                sentences.extend(fatal_message(finding));
+            }
             sentences.extend(describe_other_exits(recorded, check, finding));
         }
         Guarantee::Limits => {

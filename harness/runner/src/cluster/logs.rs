@@ -1,18 +1,19 @@
 //! Reads members' logs: fatal lines, and the last lines before an exit.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::fs::File;
-use std::io::{BufRead as _, BufReader, Read as _, Seek as _};
+use std::io::{BufRead as _, BufReader, Read, Seek as _};
 use std::path::Path;
 
 use checker::checks::starts_stack;
 use checker::history::crash_report::{starts_interrupted_report, starts_report, untangle};
+use checker::history::data_race::{ends_race, join_races, race_message, starts_race};
 use checker::history::{
     DefectSymptom, Effect, EffectKind, LogLine, PENDING_REVOCATIONS_MAX, is_panic_line,
 };
 use install::failure_cause::{UsageText, failure_cause};
 
-use crate::log_lines::{Line, RACE, is_fatal, open_log, time as log_time, zone_of};
+use crate::log_lines::{Line, is_fatal, open_log, time as log_time, zone_of};
 
 const LINE_BYTES_MAX: usize = 64 << 10;
 
@@ -107,6 +108,7 @@ pub(super) fn fatal_lines(
     let mut clock = log_time::MemberClock::with_offset(clock_offset_ms);
     let mut log = open_log(path, first.from)?;
     let (mut at, length) = (log.stream_position()?, log.metadata()?.len());
+    let mut races = HashSet::new();
     let mut output = BufReader::new(log.take(length.saturating_sub(at))).split(b'\n');
     for (index, segment) in segments.iter().enumerate() {
         let next_from = segments.get(index + 1).map(|next| next.from);
@@ -121,7 +123,8 @@ pub(super) fn fatal_lines(
             // The rest of such a line is read with it, once the process has exited.
             let may_be_incomplete =
                 is_unterminated || next_from.is_none() && starts_interrupted_report(&line);
-            if is_growing && may_be_incomplete {
+            let is_open_race = || next_from.is_none() && is_open_race(&line, path, at, length);
+            if is_growing && (may_be_incomplete || is_open_race()) {
                 return None;
             }
             at += bytes.len() as u64 + u64::from(!is_unterminated);
@@ -134,7 +137,7 @@ pub(super) fn fatal_lines(
         // When the process last loaded its state into memory; `None` once a defect of that state is recorded.
         let mut loaded_at = Some(segment.started);
         let mut revocations = TimedOutRevocations::default();
-        for line in untangle(lines) {
+        for line in untangle(join_races(lines)) {
             let then = log_time::of(&line).map(|stamp| {
                 let stamp = clock.correct(&line, stamp);
                 let start = started_unix_ns + segment.started;
@@ -167,7 +170,10 @@ pub(super) fn fatal_lines(
             if revocations.is_completed_by(&line, before) {
                 effects.push(Effect::new(before, member, EffectKind::TimedOutRevocations));
             }
+            // Every process reports a data race again, once for each pair of stacks.
+            let is_repeated = starts_race(&line) && !races.insert(race_message(&line));
             if is_fatal(&line)
+                && !is_repeated
                 && found.len() < ALL_FATAL_LINES_MAX.min(segment_start + FATAL_LINES_MAX)
             {
                 found.push(LogLine {
@@ -186,12 +192,21 @@ pub(super) fn fatal_lines(
     Ok((found, at))
 }
 
+/// Whether this line, at the offset `at`, starts a report of a data race whose accesses do not end before `length`.
+fn is_open_race(line: &str, path: &Path, at: u64, length: u64) -> bool {
+    let is_open = |log: File| {
+        let mut lines = read_lines(log.take(length.saturating_sub(at)));
+        !lines.any(|line| ends_race(&line))
+    };
+    starts_race(line) && open_log(path, at).is_ok_and(is_open)
+}
+
 fn to_text(line: &[u8]) -> String {
     String::from_utf8_lossy(&line[..line.len().min(LINE_BYTES_MAX)]).into_owned()
 }
 
 /// The lines of a log, up to the first read error.
-fn read_lines(log: File) -> impl Iterator<Item = String> {
+fn read_lines(log: impl Read) -> impl Iterator<Item = String> {
     let lines = BufReader::new(log).split(b'\n').map_while(Result::ok);
     lines.map(|line| to_text(&line))
 }
@@ -290,8 +305,7 @@ pub(super) fn final_lines(path: &Path, from: u64, max: usize) -> Vec<String> {
         for line in untangle(read_lines(log)) {
             // Another goroutine's fatal line does not replace the runtime's report.
             let is_last = starts_report(&line)
-                || !in_report
-                    && (is_panic_line(&line) || is_fatal(&line) && !line.starts_with(RACE));
+                || !in_report && (is_panic_line(&line) || is_fatal(&line) && !starts_race(&line));
             in_report |= starts_report(&line);
             if is_last && !in_fatal_block {
                 fatal.clear();
@@ -491,6 +505,12 @@ mod tests {
         assert_eq!(search("panic: a\npan", true), ["panic: a"]);
         assert_eq!(search("panic: a\npanic: b", false), ["panic: b"]);
         assert!(search("panic: a\npanic: b", false).is_empty());
+
+        let race = "WARNING: DATA RACE\nRead at 0x1 by goroutine 2:\n  main.f()\n      f.go:3";
+        let mut text = format!("panic: a\npanic: b{race}\n");
+        assert!(search(&text, true).is_empty());
+        text += &format!("==================\n{race}\n==================\n");
+        assert_eq!(search(&text, true), [race]);
     }
 
     #[test]

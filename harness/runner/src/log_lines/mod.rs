@@ -14,9 +14,6 @@ use nix::unistd::{Whence, lseek};
 pub use self::line::Line;
 pub(crate) use self::line::take_field;
 
-/// The first line of a report by Go's race detector.
-pub(crate) const RACE: &str = "WARNING: DATA RACE";
-
 /// Opens a log at the offset `from` or, if that part was discarded, at the oldest remaining line.
 pub(crate) fn open_log(log: &Path, from: u64) -> io::Result<File> {
     let mut file = File::open(log)?;
