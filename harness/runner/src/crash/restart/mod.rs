@@ -231,9 +231,10 @@ impl<'a> Restarter<'a> {
             return 1;
         }
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
+        // A restarted member spends most of its time waiting for its timers.
         self.recordings
             .room_for_members()
-            .clamp(1, processors.min(8) + 1)
+            .clamp(1, 3 * processors.min(4))
     }
 
     /// Writes each state to a directory, and works on `width` of them at a time.
