@@ -114,11 +114,11 @@ pub mod format {}
 
 pub use avoid::Trigger;
 pub use clients::{client_scenarios, parse_action};
-#[doc(hidden)]
-#[doc(hidden)]
-pub use compose::swarm;
 pub use compose::{CRASH_STATES, Composed, Row, combination, compose_with, rows};
 pub use compose::{compose, with_function_kill};
+#[doc(hidden)]
+#[doc(hidden)]
+pub use compose::{storms, swarm};
 #[doc(hidden)]
 pub use consent::is_release;
 pub use error::{Error, Problem};

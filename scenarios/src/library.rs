@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 
 use crate::clients::{self, client_scenarios};
 use crate::combination::Combination;
+use crate::compose::storms;
 use crate::error::Error;
 use crate::names::{did_you_mean, nearest};
 use crate::scenario::Scenario;
@@ -137,6 +138,7 @@ fn files() -> Vec<(&'static str, &'static str)> {
         .chain(recovery::files())
         .chain(workloads::files())
         .chain(overlaps::files())
+        .chain(storms::files())
         .chain(LARGE_FILES)
         .collect()
 }

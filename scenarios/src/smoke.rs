@@ -1,11 +1,12 @@
 //! The scenarios of `smoke`, the default suite. None needs root.
 //!
-//! Its core covers etcd's subsystems. The known-bug list adds the scenarios of each data bug that has a fix, so that the
+//! Its core covers etcd's subsystems, and the storms look for races. The known-bug list adds the scenarios of each data bug that has a fix, so that the
 //! default job notices if such a bug comes back. Many of those need ptrace, so shards divide the core first, and only the
 //! core decides whether a comparison covered enough.
 
 use crate::bugs::{self, Severity};
 use crate::recovery;
+use crate::storms::Storm;
 
 pub const CORE: [&str; 16] = [
     "steady",
@@ -27,7 +28,7 @@ pub const CORE: [&str; 16] = [
 ];
 
 pub fn contains(name: &str) -> bool {
-    CORE.contains(&name) || is_added(name)
+    CORE.contains(&name) || Storm::named(name).is_some() || is_added(name)
 }
 
 /// Whether the suite has this scenario only because it reproduces a fixed bug.

@@ -35,6 +35,7 @@ pub fn is_tuning_flag(plan: &Plan, flag: &str) -> bool {
     flag != NO_COMMIT_TIMER
         && files()
             .chain(crate::overlaps::files())
+            .chain(crate::storms::files())
             .any(|(file, text)| file == own_file && text.contains(&quoted))
 }
 

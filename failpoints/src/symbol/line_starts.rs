@@ -3,9 +3,9 @@
 use std::cell::LazyCell;
 use std::sync::PoisonError;
 
-use iced_x86::Mnemonic;
+use iced_x86::{Instruction, Mnemonic};
 
-use super::{Function, SourceMap, Symbols, import_root};
+use super::{Function, SourceLine, SourceMap, Symbols, import_root};
 
 #[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,36 +57,62 @@ impl Symbols {
         function: Function<'a>,
     ) -> Vec<LineStart> {
         let mut starts: Vec<LineStart> = Vec::new();
-        let name = last_component(function.name);
-        let locate = source.and_then(|source| source.locator(function));
-        let mut last_return = function.entry;
+        let mut labels = LineLabels::new(source, function);
         for instruction in self.decode(function).unwrap_or_default() {
             if instruction.mnemonic() == Mnemonic::Int3 {
                 continue;
             }
-            let address = instruction.ip();
-            let stack = locate
-                .as_ref()
-                .and_then(|locate| locate(address))
-                .unwrap_or_default();
-            let own = stack
-                .iter()
-                .rfind(|line| import_root(line.function) == import_root(function.name));
-            let line = match own {
-                Some(own) => format!("{}:{}", last_component(own.file), own.line),
-                None => format!("{name}+{:#x}", last_return - function.entry),
-            };
-            if starts.last().is_none_or(|last| last.line != line) {
-                starts.push(LineStart {
-                    address,
-                    function: name.to_owned(),
-                    line,
-                });
+            let start = labels.at(instruction.ip());
+            if starts.last().is_none_or(|last| last.line != start.line) {
+                starts.push(start);
             }
-            if instruction.mnemonic() == Mnemonic::Call {
-                last_return = instruction.next_ip();
-            }
+            labels.pass(&instruction);
         }
         starts
+    }
+}
+
+type Locator<'a> = Box<dyn Fn(u64) -> Option<Vec<SourceLine<'a>>> + 'a>;
+
+/// Names the lines of one function's instructions, which it must [pass](Self::pass) in order.
+pub(super) struct LineLabels<'a> {
+    function: Function<'a>,
+    locate: Option<Locator<'a>>,
+    last_return: u64,
+}
+
+impl<'a> LineLabels<'a> {
+    pub(super) fn new(source: Option<SourceMap<'a>>, function: Function<'a>) -> Self {
+        let locate = source.and_then(|source| source.locator(function));
+        Self {
+            function,
+            locate: locate.map(|locate| Box::new(locate) as Locator<'a>),
+            last_return: function.entry,
+        }
+    }
+
+    pub(super) fn at(&self, address: u64) -> LineStart {
+        let name = last_component(self.function.name);
+        let stack = (self.locate.as_ref())
+            .and_then(|locate| locate(address))
+            .unwrap_or_default();
+        let own = stack
+            .iter()
+            .rfind(|line| import_root(line.function) == import_root(self.function.name));
+        let line = match own {
+            Some(own) => format!("{}:{}", last_component(own.file), own.line),
+            None => format!("{name}+{:#x}", self.last_return - self.function.entry),
+        };
+        LineStart {
+            address,
+            function: name.to_owned(),
+            line,
+        }
+    }
+
+    pub(super) fn pass(&mut self, instruction: &Instruction) {
+        if instruction.mnemonic() == Mnemonic::Call {
+            self.last_return = instruction.next_ip();
+        }
     }
 }

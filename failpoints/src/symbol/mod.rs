@@ -23,6 +23,7 @@ mod pattern;
 mod process;
 mod results;
 mod source;
+mod sync_points;
 mod table;
 
 use std::collections::HashMap;
@@ -73,6 +74,8 @@ pub struct Symbols {
     matches: Mutex<HashMap<String, Vec<usize>>>,
     /// The line starts that have been decoded, by the entry of their function.
     line_starts: Mutex<HashMap<u64, Vec<LineStart>>>,
+    /// The synchronisation points that have been found, by module.
+    sync_points: Mutex<HashMap<String, Vec<LineStart>>>,
 }
 
 impl Symbols {
@@ -120,6 +123,7 @@ impl Symbols {
             table,
             matches: Mutex::default(),
             line_starts: Mutex::default(),
+            sync_points: Mutex::default(),
         })
     }
 

@@ -10,7 +10,8 @@ use std::time::Instant;
 use tokio::sync::{Mutex as AsyncMutex, broadcast};
 
 use super::wire::{
-    CLEAR, Notice, OriginalBytes, Rejection, SUBCOMMAND, TracerRequest, TracerResponse,
+    ADDRESSES_AT_ONCE, CLEAR, Notice, OriginalBytes, Rejection, SUBCOMMAND, TracerRequest,
+    TracerResponse,
 };
 use super::{Arm, ArmId, Delays, Event, TraceError};
 use crate::helper::{self, Helper, RequestError, StartError, lock};
@@ -93,29 +94,38 @@ impl Tracer {
     /// If the future is dropped early or the call fails, the fault is not left armed.
     pub async fn arm(&self, arm: Arm) -> Result<ArmId, TraceError> {
         let name = arm.name.clone();
-        self.add_fault(&name, |id| TracerRequest::Arm(id, arm))
-            .await
+        let id = self.next_id();
+        self.add_fault(id, &name, TracerRequest::Arm(id, arm)).await
     }
 
     /// Holds some of the threads that pass these addresses, until it is disarmed. Each hold is reported by
     /// [`Event::Reached`], directly followed by [`Event::Hit`], and later by [`Event::Released`].
     #[doc(hidden)]
     pub async fn delay(&self, addresses: Vec<u64>, delays: Delays) -> Result<ArmId, TraceError> {
-        self.add_fault("delays", |id| TracerRequest::Delay(id, addresses, delays))
+        let id = self.next_id();
+        for some in addresses.chunks(ADDRESSES_AT_ONCE) {
+            self.request(TracerRequest::Sites(id, some.to_vec()), "delays")
+                .await?;
+        }
+        self.add_fault(id, "delays", TracerRequest::Delay(id, delays))
             .await
+    }
+
+    fn next_id(&self) -> ArmId {
+        ArmId(self.last.fetch_add(1, Ordering::Relaxed))
     }
 
     async fn add_fault(
         &self,
+        id: ArmId,
         name: &str,
-        request: impl FnOnce(ArmId) -> TracerRequest,
+        request: TracerRequest,
     ) -> Result<ArmId, TraceError> {
-        let id = ArmId(self.last.fetch_add(1, Ordering::Relaxed));
         let mut guard = DisarmGuard {
             helper: &self.helper,
             arm: Some(id),
         };
-        let response = self.request(request(id), name).await;
+        let response = self.request(request, name).await;
         guard.arm = None;
         response.map(|()| id)
     }
@@ -207,8 +217,14 @@ impl TracerState {
 
 /// Removes the breakpoints of a killed tracer. The kernel detaches from the process but leaves them in its memory.
 fn remove_breakpoints(launcher: &Path, pid: i32, original_bytes: &OriginalBytes) {
-    let original_bytes = serde_json::to_string(original_bytes).unwrap_or_default();
-    let arguments = [pid.to_string(), format!("{CLEAR}{original_bytes}")];
+    if original_bytes.is_empty() {
+        return;
+    }
+    let mut arguments = vec![pid.to_string()];
+    for some in original_bytes.chunks(ADDRESSES_AT_ONCE) {
+        let some = serde_json::to_string(some).unwrap_or_default();
+        arguments.push(format!("{CLEAR}{some}"));
+    }
     let mut command = helper::command(launcher, SUBCOMMAND, &arguments);
     // This fails only if the traced process has exited or no process can be started.
     let _ = command.stdin(Stdio::null()).stdout(Stdio::null()).status();

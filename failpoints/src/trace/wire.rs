@@ -6,8 +6,11 @@ use super::{Arm, ArmId, Delays, Event};
 
 pub(super) const SUBCOMMAND: &str = "__trace";
 
-/// The prefix of an argument that makes a tracer remove a killed tracer's breakpoints and exit. The bytes to restore
-/// follow it.
+/// The most addresses in one request or argument.
+pub(super) const ADDRESSES_AT_ONCE: usize = 1_900;
+
+/// The prefix of the arguments that make a tracer remove a killed tracer's breakpoints and exit. Some of the bytes to
+/// restore follow it in each.
 pub(super) const CLEAR: &str = "--clear=";
 
 /// The argument that starts a child process for [`probe_code`](super::probe_code) to trace.
@@ -16,7 +19,9 @@ pub(super) const TARGET: &str = "--target";
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum TracerRequest {
     Arm(ArmId, Arm),
-    Delay(ArmId, Vec<u64>, Delays),
+    /// Addresses for a later `Delay`. There may be more than one request can hold.
+    Sites(ArmId, Vec<u64>),
+    Delay(ArmId, Delays),
     Disarm(ArmId),
     Release(ArmId),
     Record(crate::recording::Options),

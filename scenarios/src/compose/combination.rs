@@ -4,7 +4,6 @@
 //! name, such as `pause-and-defrag-under-leases`, determines a plain scenario file. Each run varies that file by the
 //! [choices](super::swarm) of its seed.
 
-use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
 use std::sync::LazyLock;
 
@@ -56,14 +55,11 @@ pub struct Workload {
     /// The rows that the seed does not choose.
     #[serde(default)]
     pub(super) avoids: Vec<String>,
-    /// The parts of etcd that implement its feature. Some runs delay threads there.
-    delayed: Vec<String>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct WorkloadFile {
-    code: BTreeMap<String, Vec<String>>,
     common: Table,
     workload: Vec<Workload>,
 }
@@ -203,12 +199,6 @@ impl Nemesis {
 }
 
 impl Workload {
-    /// Patterns for the functions in which threads are delayed.
-    pub(super) fn delayed_functions(&self) -> Vec<&'static str> {
-        let parts = self.delayed.iter().flat_map(|part| &WORKLOADS.code[part]);
-        parts.map(String::as_str).collect()
-    }
-
     pub fn find(name: &str) -> Result<&'static Self, String> {
         let found = workloads().iter().find(|workload| workload.name == name);
         found.ok_or_else(|| {
@@ -414,7 +404,7 @@ impl fmt::Display for Combination {
 }
 
 /// Writes the rest of a scenario file as a person would: a line for each step, and an empty one between the groups.
-fn write_fields(text: &mut String, fields: &Table, groups: &[Vec<Table>]) {
+pub(super) fn write_fields(text: &mut String, fields: &Table, groups: &[Vec<Table>]) {
     let (sections, plain): (Vec<_>, Vec<_>) =
         fields.iter().partition(|(_, value)| value.is_table());
     for (name, value) in plain {

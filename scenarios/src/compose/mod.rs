@@ -15,6 +15,8 @@ mod episodes;
 mod rows;
 mod schedule;
 #[doc(hidden)]
+pub mod storms;
+#[doc(hidden)]
 pub mod swarm;
 #[cfg(test)]
 mod tests;

@@ -174,6 +174,8 @@ pub(super) fn is_for_readers(operation: Operation) -> bool {
             | O::KubeGet
             | O::KubeList
             | O::Login
+            | O::TxnRead
+            | O::FollowUp
     )
 }
 

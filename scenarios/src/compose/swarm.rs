@@ -9,7 +9,7 @@ use toml::{Table, Value, toml};
 use super::combination::Combination;
 use super::episodes::{self, Episode, Occurrence, Placement};
 use super::rows::{Content, is_for_readers, possible_weights};
-use super::{CRASH_STATES, merge, parse, rows, schedule};
+use super::{CRASH_STATES, merge, parse, rows, schedule, storms};
 use crate::names::suggest;
 use crate::plan::{DelayThreads, Operation};
 use crate::stream::Stream;
@@ -324,27 +324,14 @@ impl Swarm {
                     );
                 }
                 Effect::PowerLoss => merge(fields, toml! { cluster = { disk = true } }),
-                Effect::Idle
-                | Effect::ExtraSteps
-                | Effect::Delays
-                | Effect::Second(_)
-                | Effect::Restart => {}
+                Effect::Delays => storms::add_crowd(fields, self.members),
+                Effect::Idle | Effect::ExtraSteps | Effect::Second(_) | Effect::Restart => {}
             }
         }
     }
 
     fn add_readers(&self, fields: &mut Table) {
-        let traffic = &fields["traffic"];
-        let profile = traffic["profile"].as_str().and_then(crate::profile);
-        let is_sent = |operation: Operation| match traffic["weights"].get(operation.name()) {
-            Some(weight) => weight.as_integer() != Some(0),
-            None => (profile.iter()).any(|profile| profile.weights.of(operation) > 0),
-        };
-        let reads: Vec<_> = Operation::ALL
-            .iter()
-            .filter(|operation| is_for_readers(**operation) && is_sent(**operation))
-            .map(|operation| operation.name())
-            .collect();
+        let reads = reader_operations(fields);
         let readers = self.pick("readers", &[1, 2, 4]);
         let rate = self.rate_of_each(self.pick("reader pace", &READER_PACES), readers);
         let traffic = toml! { readers = readers reader_rate = rate reader_operations = reads };
@@ -386,7 +373,7 @@ impl Swarm {
             insert("idle", vec![pause, resume]);
         }
         if self.has(|effect| matches!(effect, Effect::Delays)) {
-            groups.insert(0, vec![delay_threads(combination)]);
+            groups.insert(0, vec![storms::delay_threads()]);
             groups.push(vec![
                 toml! { do = "disarm" after = "500 ms" fault = (DelayThreads::OF_COMPARISON) },
             ]);
@@ -398,25 +385,24 @@ impl Swarm {
     }
 }
 
-fn set_weight(fields: &mut Table, operation: Operation, weight: i64) {
+/// The operations of a scenario's traffic that readers can send.
+pub(super) fn reader_operations(fields: &Table) -> Vec<&'static str> {
+    let traffic = &fields["traffic"];
+    let profile = traffic["profile"].as_str().and_then(crate::profile);
+    let is_sent = |operation: Operation| match traffic["weights"].get(operation.name()) {
+        Some(weight) => weight.as_integer() != Some(0),
+        None => (profile.iter()).any(|profile| profile.weights.of(operation) > 0),
+    };
+    Operation::ALL
+        .iter()
+        .filter(|operation| is_for_readers(**operation) && is_sent(**operation))
+        .map(|operation| operation.name())
+        .collect()
+}
+
+pub(super) fn set_weight(fields: &mut Table, operation: Operation, weight: i64) {
     let weights: Table = [(operation.name().to_owned(), Value::from(weight))]
         .into_iter()
         .collect();
     merge(fields, toml! { traffic = { weights = weights } });
-}
-
-/// Some races need one long hold, and others many short ones. With a larger budget for its apply loop, a member that lags would never catch up.
-fn delay_threads(combination: &Combination) -> Table {
-    let functions = combination.workload.delayed_functions();
-    toml! {
-        do = "delay_threads"
-        target = ["random", "all"]
-        fault = (DelayThreads::OF_COMPARISON)
-        functions = functions
-        up_to = ["10 ms", "25 ms", "60 ms"]
-        threads = 6
-        budget = [100, 200]
-        goroutine_budget = [20, 30]
-        optional = true
-    }
 }

@@ -18,6 +18,8 @@ const LONG_HOLD_ENVIRONMENT: [(&str, &str); 3] = [
     ("GOMEMLIMIT=", "2GiB"),
 ];
 
+const ALL_CODE: &str = "*";
+
 const THREADS_MAX: u64 = 6;
 const HOLD_MS_MAX: u64 = SECOND / MS;
 
@@ -27,7 +29,8 @@ pub struct DelayThreads {
     pub target: Target,
     /// The name by which other steps refer to the delays.
     pub fault: String,
-    /// Name patterns. Every function that matches one is delayed.
+    /// Name patterns. Every function that matches one is delayed. `*` alone stands for the places in all of etcd's own
+    /// code at which goroutines synchronise.
     pub functions: Vec<String>,
     /// If any are listed, only these lines of the functions are delayed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -61,14 +64,19 @@ impl DelayThreads {
     #[doc(hidden)]
     pub const OF_COMPARISON: &str = "aimed delays";
 
+    /// Whether the step names no function, and so delays all of etcd's own code.
+    #[doc(hidden)]
+    pub fn covers_all_code(&self) -> bool {
+        self.functions == [ALL_CODE]
+    }
+
     pub(super) fn read(f: &mut Fields<'_, '_>) -> Self {
         Self {
             target: f.target(),
             fault: f.optional("fault").unwrap_or_else(|| "delays".into()),
             functions: f
-                .require("functions", "one or more patterns, as for gauntlet symbols")
-                .map(|field| alternatives(&field))
-                .unwrap_or_default(),
+                .take("functions")
+                .map_or_else(|| vec![ALL_CODE.into()], |field| alternatives(&field)),
             lines: f
                 .take("lines")
                 .map(|field| alternatives(&field))

@@ -168,4 +168,9 @@ weights! {
     TxnOptions txn_options = 0 [Txn, TxnOptions, PutOptions]
     /// Replaces the client's token. A client without a password reads a key instead.
     Login login = 0 [Auth]
+    /// A transaction that compares a key and only reads, in either branch.
+    TxnRead txn_read = 0 [Txn]
+    /// Waits briefly for a request of another client or of a step, and then sends one of the client's other operations
+    /// for the same key, revision or lease.
+    FollowUp follow_up = 0
 }

@@ -6,6 +6,9 @@
 //!
 //! Every site is rare at first, and becomes so again when traffic slows down. So a hold also needs unspent budget.
 //! Each goroutine has a smaller budget of its own. Loops on which all requests wait then keep up, while the handlers of requests are held more often.
+//!
+//! A held thread may have a lock that all others need. So the time in which any thread is held has a budget too, and a
+//! process runs at full speed for the rest. That budget counts what holds really took, which is more on a busy machine.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -26,6 +29,9 @@ const REST_MIN: Duration = Duration::from_millis(2);
 /// For how long unspent budget accumulates.
 const SAVINGS_MAX: Duration = Duration::from_millis(500);
 
+/// The share of the time in which some thread may be held.
+const DISTURBED_PERCENT: u32 = 70;
+
 pub(super) struct DelaySchedule {
     settings: Delays,
     rng: SplitMix64,
@@ -39,6 +45,9 @@ pub(super) struct DelaySchedule {
     paid_at: Instant,
     /// The same for each goroutine whose holds are not yet covered.
     goroutines_paid_at: BTreeMap<u64, Instant>,
+    /// The end of the latest hold, and the time by which [`DISTURBED_PERCENT`] covers the disturbance up to then.
+    disturbed_until: Instant,
+    disturbance_paid_at: Instant,
     /// The code at all sites, including the resting ones.
     pub(super) original_bytes: OriginalBytes,
 }
@@ -54,6 +63,8 @@ impl DelaySchedule {
             hold_ends: Vec::new(),
             paid_at: now,
             goroutines_paid_at: BTreeMap::new(),
+            disturbed_until: now,
+            disturbance_paid_at: now,
             original_bytes: Vec::new(),
         };
         let stagger = schedule.mean_rest(sites.len()).min(STAGGER_MAX);
@@ -103,7 +114,9 @@ impl DelaySchedule {
         self.hold_ends.retain(|end| *end > now);
         self.goroutines_paid_at.retain(|_, paid_at| *paid_at > now);
         let goroutine_paid_at = self.goroutines_paid_at.entry(goroutine).or_insert(now);
+        let prolongs_disturbance = now + hold > self.disturbed_until;
         if self.hold_ends.len() >= self.settings.threads as usize
+            || prolongs_disturbance && self.disturbance_paid_at > now + SAVINGS_MAX
             || self.paid_at.max(*goroutine_paid_at) > now + SAVINGS_MAX
         {
             return None;
@@ -111,7 +124,16 @@ impl DelaySchedule {
         *goroutine_paid_at += price(hold, self.settings.goroutine_budget_percent);
         self.paid_at = self.paid_at.max(now) + price(hold, self.settings.budget_percent);
         self.hold_ends.push(now + hold);
+        self.charge_disturbance(now, now + hold);
         Some(hold)
+    }
+
+    /// Pays for the part of a hold that no other hold covers. It is called again with the real end.
+    pub(super) fn charge_disturbance(&mut self, start: Instant, end: Instant) {
+        let added = end.saturating_duration_since(start.max(self.disturbed_until));
+        self.disturbed_until = self.disturbed_until.max(end);
+        self.disturbance_paid_at =
+            self.disturbance_paid_at.max(start) + price(added, DISTURBED_PERCENT);
     }
 }
 
@@ -174,6 +196,37 @@ mod tests {
             held.as_secs()
         });
         assert!(matches!(seconds, [9..=10, 20..=50]), "{seconds:?}");
+    }
+
+    #[test]
+    fn a_process_is_undisturbed_for_part_of_the_time_even_if_holds_end_late() {
+        for lateness in [Duration::ZERO, Duration::from_millis(40)] {
+            let start = Instant::now();
+            let settings = Delays {
+                seed: 1,
+                longest: Duration::from_millis(50),
+                threads: 6,
+                budget_percent: 600,
+                goroutine_budget_percent: 100,
+            };
+            let sites: Vec<_> = (0..300).collect();
+            let mut schedule = DelaySchedule::new(settings, &sites, start);
+            let mut held: Vec<(Instant, Instant)> = Vec::new();
+            let mut undisturbed_ms = 0;
+            for millis in 0..SECONDS * 1_000 {
+                let now = start + Duration::from_millis(millis);
+                for (since, end) in held.extract_if(.., |(_, end)| *end <= now) {
+                    schedule.charge_disturbance(since, end);
+                }
+                while let Some(site) = schedule.pop_due(now) {
+                    let hold = schedule.hit(site, site, now);
+                    held.extend(hold.map(|hold| (now, now + hold + lateness)));
+                }
+                undisturbed_ms += u64::from(held.is_empty());
+            }
+            let percent = undisturbed_ms / (SECONDS * 10);
+            assert!((25..=35).contains(&percent), "{lateness:?}: {percent}");
+        }
     }
 
     #[test]

@@ -87,6 +87,10 @@ impl Tracee {
         if !ended.is_empty() {
             let cpu = self.cpu();
             for (tid, hold) in ended {
+                let armed = self.arms.get_mut(&hold.arm);
+                if let Some(delays) = armed.and_then(|armed| armed.delays.as_mut()) {
+                    delays.charge_disturbance(hold.since, Instant::now());
+                }
                 // The CPU clock reads zero after the process has exited.
                 let others = cpu.saturating_sub(hold.cpu);
                 self.out.event(Event::Released {

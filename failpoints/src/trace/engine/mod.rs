@@ -24,7 +24,7 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use serde_json::Value;
 
 pub(super) use self::paths::errno_of;
-use super::wire::{CLEAR, TracerRequest};
+use super::wire::{CLEAR, OriginalBytes, TracerRequest};
 use crate::helper::{MAX_REQUEST_BYTES, Message, Request};
 use tracee::Tracee;
 
@@ -47,7 +47,13 @@ fn run(mut args: impl Iterator<Item = String>) -> Result<(), String> {
         .next()
         .and_then(|arg| arg.parse().ok())
         .ok_or("the pid to trace is missing")?;
-    let left = args.next();
+    let mut left_behind = OriginalBytes::new();
+    for arg in args {
+        let bytes = arg.strip_prefix(CLEAR).unwrap_or_default();
+        let bytes: OriginalBytes =
+            serde_json::from_str(bytes).map_err(|e| format!("{CLEAR}: {e}"))?;
+        left_behind.extend(bytes);
+    }
 
     // Do not use PR_SET_PDEATHSIG: the kernel would kill the tracer before it could remove the breakpoints. EOF on
     // standard input also reports the parent's death.
@@ -60,9 +66,8 @@ fn run(mut args: impl Iterator<Item = String>) -> Result<(), String> {
         .map_err(|e| format!("signalfd: {e}"))?;
     let out = out::MessageWriter::new().map_err(|e| format!("standard output: {e}"))?;
     let mut tracee = Tracee::new(pid, signals, out);
-    if let Some(bytes) = left.as_deref().and_then(|arg| arg.strip_prefix(CLEAR)) {
-        let bytes = serde_json::from_str(bytes).map_err(|e| format!("{CLEAR}: {e}"))?;
-        return with_alarm(|| tracee.clear(bytes));
+    if !left_behind.is_empty() {
+        return with_alarm(|| tracee.clear(left_behind));
     }
     tracee.out.send(&Message::Response(0, Ok(Value::Null)));
 

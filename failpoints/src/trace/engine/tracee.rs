@@ -100,6 +100,8 @@ pub(super) struct Tracee {
     busy: bool,
     /// The breakpoints last reported to the harness.
     announced: OriginalBytes,
+    /// The addresses of delays that have not begun yet.
+    sites: BTreeMap<ArmId, Vec<u64>>,
 }
 
 impl Tracee {
@@ -121,6 +123,7 @@ impl Tracee {
             killed: false,
             busy: false,
             announced: OriginalBytes::new(),
+            sites: BTreeMap::new(),
         }
     }
 
@@ -158,7 +161,12 @@ impl Tracee {
             TracerRequest::Arm(id, arm) => prepare(arm)
                 .map_err(Rejection::Bad)
                 .and_then(|armed| self.arm(id, armed)),
-            TracerRequest::Delay(id, addresses, delays) => {
+            TracerRequest::Sites(id, addresses) => {
+                self.sites.entry(id).or_default().extend(addresses);
+                Ok(())
+            }
+            TracerRequest::Delay(id, delays) => {
+                let addresses = self.sites.remove(&id).unwrap_or_default();
                 self.arm(id, ArmedFault::of_delays(addresses, delays))
             }
             TracerRequest::Disarm(id) => self.disarm(id),

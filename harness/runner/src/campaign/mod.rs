@@ -31,6 +31,7 @@ use scenarios::combination::Combination;
 use scenarios::plan::{Action, Expectation, ExpectedVerdict, Plan};
 use scenarios::recovery::Recovery;
 use scenarios::stores::{Feature, Without};
+use scenarios::storms::Storm;
 use scenarios::{Comparison, Overrides, Scenario};
 use serde::{Deserialize, Serialize};
 
@@ -94,6 +95,9 @@ impl<'a> Cell<'a> {
     pub fn prepare(&self) -> anyhow::Result<PreparedRun> {
         if let Some(recovery) = Recovery::of(self.scenario) {
             return self.prepare_recovery(recovery);
+        }
+        if let Some(storm) = Storm::of(self.scenario) {
+            return self.prepare_storm(storm);
         }
         match Combination::of(self.scenario) {
             Some(combination) => self.prepare_combination(&combination),

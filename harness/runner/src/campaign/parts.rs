@@ -1,7 +1,9 @@
 //! Fits a generated scenario to a store and a machine, by leaving out the parts that they rule out.
 
+use scenarios::Scenario;
 use scenarios::plan::StoreKind;
 use scenarios::recovery::{Part, Recovery};
+use scenarios::storms::{self, Storm};
 
 use super::{Cell, PreparedRun};
 use crate::subject::SHRINK_LEFT_OUT;
@@ -45,12 +47,7 @@ pub(super) fn prepare_fitting<T: Clone>(
 impl Cell<'_> {
     pub(super) fn prepare_recovery(&self, recovery: &Recovery) -> anyhow::Result<PreparedRun> {
         let prepare = |parts: &[Part]| {
-            let scenario = recovery.scenario_with(parts)?;
-            let cell = Cell {
-                scenario: &scenario,
-                ..self.clone()
-            };
-            let mut ready = cell.prepare_scenario()?;
+            let mut ready = self.prepare_instead(&recovery.scenario_with(parts)?)?;
             let unmet = parts
                 .iter()
                 .filter_map(|part| why_unmet(*part, parts, &ready));
@@ -60,16 +57,41 @@ impl Cell<'_> {
         };
         prepare_fitting(&recovery.parts(), prepare, Part::to_string)
     }
+
+    pub(super) fn prepare_storm(&self, storm: &Storm) -> anyhow::Result<PreparedRun> {
+        let prepare = |parts: &[storms::Part]| {
+            let mut ready = self.prepare_instead(&storm.scenario_with(parts)?)?;
+            if parts.contains(&storms::Part::ShortQueues) {
+                ready.missing.extend(why_not_shrunk(&ready));
+            }
+            Ok(ready)
+        };
+        prepare_fitting(&storms::Part::ALL, prepare, storms::Part::to_string)
+    }
+
+    fn prepare_instead(&self, scenario: &Scenario) -> anyhow::Result<PreparedRun> {
+        let cell = Cell {
+            scenario,
+            ..self.clone()
+        };
+        cell.prepare_scenario()
+    }
 }
 
 /// Why a part would have no effect, although the plan can run.
 fn why_unmet(part: Part, parts: &[Part], ready: &PreparedRun) -> Option<String> {
-    let plan = &ready.plan;
     if let Some(needed) = part.needs().filter(|needed| !parts.contains(needed)) {
         return Some(format!("this needs {needed}"));
     }
+    if part == Part::SmallerSizes {
+        return why_not_shrunk(ready);
+    }
+    None
+}
+
+fn why_not_shrunk(ready: &PreparedRun) -> Option<String> {
+    let plan = &ready.plan;
     let can_shrink =
         plan.store.kind == StoreKind::Etcd && !plan.left_out().contains(&SHRINK_LEFT_OUT);
-    (part == Part::SmallerSizes && !can_shrink)
-        .then(|| "only etcd's own executable can be shrunk".into())
+    (!can_shrink).then(|| "only etcd's own executable can be shrunk".into())
 }

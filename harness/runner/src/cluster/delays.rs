@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{bail, ensure};
 use failpoints::fnv1a;
 use failpoints::process::Handle;
-use failpoints::symbol::{LineStart, Symbols, is_standard};
+use failpoints::symbol::{Function, LineStart, Symbols, is_standard};
 use failpoints::trace::{ArmId, Delays, Event, Tracer};
 use scenarios::plan::DelayThreads;
 use scenarios::stream::Stream;
@@ -17,8 +17,11 @@ use tokio::sync::broadcast::error::RecvError;
 use super::tracing::symbols;
 use super::{Cluster, tracer_killed};
 
-/// The addresses must fit into one request to the tracer.
-pub(crate) const SITES_MAX: usize = 1_900;
+/// More breakpoints would take long to set, and each would seldom be held.
+pub(crate) const SITES_MAX: usize = 20_000;
+
+/// The start of the import paths of etcd's own packages.
+const ETCD_MODULE: &str = "go.etcd.io/etcd/";
 
 /// How long after a tracer's failure the exit of its process may be noticed.
 const EXIT_LIMIT: Duration = Duration::from_secs(2);
@@ -92,6 +95,35 @@ impl Drop for ArmedGuard {
 
 /// The instructions of a binary at which a step may hold threads. An optional step can have too many.
 pub(super) fn find_sites(symbols: &Symbols, step: &DelayThreads) -> anyhow::Result<Vec<LineStart>> {
+    let mut sites = if step.covers_all_code() {
+        let points = symbols.sync_points(ETCD_MODULE);
+        ensure!(
+            !points.is_empty(),
+            "the program has none of etcd's packages; name its `functions`"
+        );
+        points
+    } else {
+        symbols.line_starts(&find_functions(symbols, step)?)
+    };
+    sites.retain(|site| step.lines.is_empty() || step.lines.contains(&site.line));
+    for line in &step.lines {
+        ensure!(
+            sites.iter().any(|site| site.line == *line),
+            "the functions have no code at {line}; line numbers differ between builds, so correct or remove `lines`"
+        );
+    }
+    ensure!(
+        step.optional || sites.len() <= SITES_MAX,
+        "the functions need {} breakpoints, and the limit is {SITES_MAX}; name fewer functions",
+        sites.len()
+    );
+    Ok(sites)
+}
+
+fn find_functions<'a>(
+    symbols: &'a Symbols,
+    step: &DelayThreads,
+) -> anyhow::Result<Vec<Function<'a>>> {
     let mut functions = Vec::new();
     for pattern in &step.functions {
         let mut found = symbols.find_all(pattern);
@@ -108,20 +140,7 @@ pub(super) fn find_sites(symbols: &Symbols, step: &DelayThreads) -> anyhow::Resu
     }
     functions.sort_by_key(|function| function.entry);
     functions.dedup();
-    let mut sites = symbols.line_starts(&functions);
-    sites.retain(|site| step.lines.is_empty() || step.lines.contains(&site.line));
-    for line in &step.lines {
-        ensure!(
-            sites.iter().any(|site| site.line == *line),
-            "the functions have no code at {line}; line numbers differ between builds, so correct or remove `lines`"
-        );
-    }
-    ensure!(
-        step.optional || sites.len() <= SITES_MAX,
-        "the functions need {} breakpoints, and the limit is {SITES_MAX}; name fewer functions",
-        sites.len()
-    );
-    Ok(sites)
+    Ok(functions)
 }
 
 pub(crate) struct DelayedProcess {
@@ -136,7 +155,7 @@ pub(crate) struct DelayedProcess {
     /// The address of each held thread.
     held: HashMap<i32, u64>,
     delays: ActiveDelays,
-    /// The functions in which threads can be held, and the step's patterns that match none.
+    /// The functions that the step names, and the step's patterns that match none.
     pub(crate) functions: BTreeSet<String>,
     /// Whether only some of the step's lines have a breakpoint.
     pub(crate) is_sample: bool,
@@ -219,13 +238,13 @@ impl Cluster {
             sites.sort_by_cached_key(|_| stream.bits());
             sites.truncate(SITES_MAX);
         }
-        let mut functions: BTreeSet<_> = sites.iter().map(|site| site.function.clone()).collect();
-        let patterns = step.functions.iter();
-        functions.extend(
-            patterns
-                .filter(|pattern| symbols.find_all(pattern).is_empty())
-                .cloned(),
-        );
+        let mut functions = BTreeSet::new();
+        if !step.covers_all_code() {
+            functions.extend(sites.iter().map(|site| site.function.clone()));
+            let patterns = step.functions.iter();
+            let unmatched = patterns.filter(|pattern| symbols.find_all(pattern).is_empty());
+            functions.extend(unmatched.cloned());
+        }
         let delays = Delays {
             seed: step.seed.parse::<u64>()? ^ fnv1a(name.as_bytes()),
             longest: Duration::from_millis(step.up_to_ms),

@@ -17,7 +17,7 @@ const SECOND: u64 = 1_000_000_000;
 
 /// A description, the functions that use the number, its value in etcd, and its replacement. A binary in which a number
 /// is not found keeps it.
-const NUMBERS: [(&str, &[&str], u64, u64); 7] = [
+const NUMBERS: [(&str, &[&str], u64, u64); 10] = [
     (
         "WAL segments to 16 KiB",
         &["wal.(*WAL).Save"],
@@ -60,7 +60,28 @@ const NUMBERS: [(&str, &[&str], u64, u64); 7] = [
         300 * SECOND,
         5 * SECOND,
     ),
+    (
+        "the queue of a watch stream to 2 responses",
+        &["mvcc.(*watchableStore).NewWatchStream"],
+        128,
+        2,
+    ),
+    (
+        "the interval at which slow watchers catch up to 20 ms",
+        &["mvcc.(*watchableStore).syncWatchersLoop"],
+        SECOND / 10,
+        SECOND / 50,
+    ),
+    (
+        "the time after which a read index is requested again to 20 ms",
+        &["(*).requestCurrentIndex"],
+        SECOND / 2,
+        SECOND / 50,
+    ),
 ];
+
+/// An instruction may have a smaller number as the size of an object or a stack frame. So only variables with it are replaced.
+const IMMEDIATE_MIN: u64 = 4_096;
 
 /// The bytes to replace in one binary, and the description of each replacement.
 type Replacements = Vec<(&'static str, (Range<u64>, u64))>;
@@ -77,8 +98,13 @@ fn find(symbols: &Symbols) -> Replacements {
         let functions = patterns
             .iter()
             .flat_map(|pattern| symbols.find_all(pattern));
-        let places = functions.flat_map(|function| symbols.constants(function, old));
-        found.extend(places.map(|bytes| (what, (bytes, new))));
+        for function in functions {
+            let mut places = symbols.constants(function, old);
+            if old < IMMEDIATE_MIN {
+                places.retain(|bytes| !(function.entry..function.end).contains(&bytes.start));
+            }
+            found.extend(places.into_iter().map(|bytes| (what, (bytes, new))));
+        }
     }
     found
 }

@@ -117,7 +117,6 @@ impl Nemesis {
         };
         self.note_begin(step);
         let operation = Box::pin(self.act(step.index, action, targets));
-        let operation = Box::pin(self.ending_delays_if_slow(operation));
         let result = match self.with_pending_kills(action, targets, operation).await {
             Err(error) if self.has_unknown_outcome(step) => {
                 self.step_notes.note_interruption();

@@ -77,9 +77,7 @@ impl Nemesis {
         running: &RunningStep,
     ) -> Result<bool, RecorderGone> {
         if let Some(when) = &step.when
-            && let Some(Err(why)) = self
-                .unless_stopped(self.ending_delays_if_slow(Box::pin(self.wait(when))))
-                .await
+            && let Some(Err(why)) = self.unless_stopped(Box::pin(self.wait(when))).await
         {
             self.bind_names(running).await;
             self.record_failure(running, &[], &why).await?;

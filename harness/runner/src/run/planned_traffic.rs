@@ -143,6 +143,7 @@ impl Clients {
             seen: Arc::new(
                 Seen::after_preload(admin.preloaded().revision)
                     .with_writes(admin.recent_writes())
+                    .with_cues(admin.cues())
                     .with_restores(admin.cluster().restores().clone()),
             ),
             streams: Arc::new((!lacks(plan, Feature::RangeStream)).into()),

@@ -21,6 +21,7 @@ use runner::system::console::causes;
 use runner::system::usage::usage;
 use runner::system::{output, signals};
 use scenarios::combination::Combination;
+use scenarios::overlaps::is_overlap;
 use scenarios::plan::StoreKind;
 use scenarios::workloads::is_workload;
 use scenarios::{Scenario, smoke};
@@ -175,8 +176,10 @@ fn run_job(args: &Args, suite: Suite, files: &mut JobFiles<'_>) -> anyhow::Resul
         },
     };
     let _held = signals::held();
+    let has_default_runs = args.runs.is_none() && args.time.is_none();
     let extra = match args.suite {
-        SuiteName::Full if args.runs.is_none() && args.time.is_none() => Extra::CoverStages,
+        SuiteName::Full if has_default_runs => Extra::CoverStages,
+        SuiteName::Smoke if has_default_runs => Extra::RepeatStorms,
         SuiteName::Explore | SuiteName::Nightly => Extra::VaryCombinations,
         SuiteName::Smoke | SuiteName::Full => Extra::Nothing,
     };
@@ -309,7 +312,7 @@ const LONG_MS: u64 = 180_000;
 enum SuiteName {
     /// For every change; takes about three minutes.
     Smoke,
-    /// Every scenario except the slowest and states-*, and a crash at each stage.
+    /// Every scenario except the slowest, states-* and overlap-*, and a crash at each stage.
     Full,
     /// Every nemesis under every workload.
     Explore,
@@ -329,6 +332,8 @@ impl SuiteName {
             Self::Smoke => smoke::contains(&scenario.name),
             // `recovery` has their events.
             _ if is_workload(scenario) => false,
+            // The storms find more races.
+            _ if is_overlap(scenario) => false,
             Self::Full => !scenarios::SLOW.contains(&scenario.name.as_str()),
             Self::Explore => false,
             Self::Nightly => true,

@@ -23,6 +23,7 @@ use reports::{Story, focus, quoted};
 use scenarios::bugs::Bug;
 use scenarios::combination::Combination;
 use scenarios::plan::{STAGES, StoreKind};
+use scenarios::storms::Storm;
 use scenarios::{Overrides, Scenario, bugs};
 
 use self::recurrence::{Rate, Recurrence};
@@ -76,7 +77,9 @@ pub struct Work<'a> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Extra {
     Nothing,
-    /// A scenario gets further runs until each of its stages has had its turn.
+    /// Each storm gets as many runs as its row has seeds.
+    RepeatStorms,
+    /// Likewise, and any other scenario gets further runs until each of its stages has had its turn.
     CoverStages,
     /// Each combination of a nemesis and a workload has seeds of its own, and some of its runs mix two releases.
     VaryCombinations,
@@ -136,14 +139,17 @@ impl<'a> Work<'a> {
             scenario: CONTROL.1.into(),
             ..Control::default()
         };
-        let mut for_stages = Vec::new();
-        if extra == Extra::CoverStages {
-            for (index, planned) in planned.iter().enumerate() {
-                let needed = runs_for_all_stages(planned.cell.scenario)?;
-                for_stages.extend((runs..needed).map(|number| (number, index)));
-            }
+        let mut extra_runs = Vec::new();
+        for (index, planned) in planned.iter().enumerate() {
+            let scenario = planned.cell.scenario;
+            let needed = match (extra, Storm::of(scenario)) {
+                (Extra::RepeatStorms | Extra::CoverStages, Some(storm)) => storm.seeds,
+                (Extra::CoverStages, None) => runs_for_all_stages(scenario)?,
+                _ => runs,
+            };
+            extra_runs.extend((runs..needed).map(|number| (number, index)));
         }
-        self.board.all = runs * planned.len() as u64 + for_stages.len() as u64;
+        self.board.all = runs * planned.len() as u64 + extra_runs.len() as u64;
 
         let (out, until, first_seed) = (self.out, self.until, self.first_seed);
         let control = |number: u64| {
@@ -191,7 +197,7 @@ impl<'a> Work<'a> {
         let further = further.take_while(|_| in_time());
         let all = std::iter::once(control(0)).chain((0..runs).flat_map(of_all));
         let all = all.chain(
-            for_stages
+            extra_runs
                 .into_iter()
                 .map(|(number, index)| usual(number, index)),
         );

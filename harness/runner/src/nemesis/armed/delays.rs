@@ -2,7 +2,7 @@
 //!
 //! The delays begin within half a second, and again after each restart of a target. They end with `disarm`, `heal` or
 //! the traffic, before watchers wait for their last events. Before Go 1.20, threads are held after calls, and an offset
-//! replaces the line number. A line takes one to three breakpoints, and the limit is 1,900. Beyond it, an optional step
+//! replaces the line number. A line takes one to three breakpoints, and the limit is 20,000. Beyond it, an optional step
 //! gets a sample, and any other skips the scenario. So does one that names Go's standard library, in which breakpoints are not safe.
 
 use std::sync::Arc;
@@ -20,9 +20,6 @@ use crate::nemesis::Nemesis;
 
 /// How often a stopped member is checked for a new process.
 const RESTART_POLL: Duration = Duration::from_millis(10);
-
-/// Longer than a long fault, and well below the limit of a step.
-const DELAYED_STEP_MAX: Duration = Duration::from_secs(7);
 
 impl Nemesis {
     pub(in crate::nemesis) async fn delay_threads(
@@ -66,31 +63,6 @@ impl Nemesis {
             .await;
         }
         Ok(String::new())
-    }
-
-    /// Runs a step's operation or wait, and ends the delays of a comparison or a combination if it takes long. On a busy machine, they
-    /// could keep a member from ever catching up.
-    pub(in crate::nemesis) async fn ending_delays_if_slow<T>(
-        &self,
-        mut operation: impl Future<Output = anyhow::Result<T>> + Unpin,
-    ) -> anyhow::Result<T> {
-        if let Ok(result) = tokio::time::timeout(DELAYED_STEP_MAX, &mut operation).await {
-            return result;
-        }
-        let end_delays = async {
-            if self.is_armed(DelayThreads::OF_COMPARISON).await {
-                self.clear_armed(DelayThreads::OF_COMPARISON).await?;
-                let why =
-                    format!("they were ended early, since a step took over {DELAYED_STEP_MAX:?}");
-                self.admin
-                    .recorder()
-                    .note_left_out("later delays", &why)
-                    .await?;
-            }
-            anyhow::Ok(())
-        };
-        let (result, ended) = tokio::join!(operation, end_delays);
-        ended.and(result)
     }
 
     pub(super) async fn record_never_held(&self, fault: &Fault) -> anyhow::Result<()> {

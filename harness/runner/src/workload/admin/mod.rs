@@ -34,6 +34,7 @@ pub use self::step_requests::is_unavailable;
 pub(crate) use self::step_requests::{StepRequests, failure_of};
 use crate::cluster::{Cluster, MemberEnded};
 use crate::workload::preload::Preloaded;
+use crate::workload::traffic::cues::Cues;
 use crate::workload::traffic::recent_writes::RecentWrites;
 
 pub const ASK_LIMIT: Duration = Duration::from_secs(5);
@@ -60,6 +61,7 @@ pub struct Admin {
     permissions: Arc<Mutex<Permissions>>,
     left: Leftovers,
     recent_writes: Arc<RecentWrites>,
+    cues: Arc<Cues>,
     last_leader: Arc<AtomicU64>,
     /// The number of comparisons of members that have begun.
     comparisons: Arc<AtomicU32>,
@@ -123,6 +125,7 @@ impl Admin {
             permissions: Arc::default(),
             left: Leftovers::default(),
             recent_writes: Arc::default(),
+            cues: Arc::default(),
             last_leader: Arc::default(),
             comparisons: Arc::default(),
             failed_liveness: Arc::default(),
@@ -466,6 +469,9 @@ impl Admin {
             .or(self.shortened_limit(member, &request))
             .unwrap_or(limit);
         let changed = (purpose == Purpose::Nemesis).then(|| request.clone());
+        if let Some(changed) = &changed {
+            self.cues.note_sent(changed);
+        }
         if let Some(step) = &self.step {
             step.note_request(purpose, member, &request);
         }
@@ -506,6 +512,11 @@ impl Admin {
             }
         }
         Ok(outcome)
+    }
+
+    /// The cues that the requests of steps give to clients.
+    pub(crate) fn cues(&self) -> Arc<Cues> {
+        self.cues.clone()
     }
 
     /// The list to which the writes of steps are added.

@@ -213,6 +213,7 @@ impl Client {
         };
         let (session, mut renewals) = (&mut self.session, std::mem::take(&mut self.renewals));
         let limit = self.request_timeout;
+        self.shared.seen.cues.note_sent(&request);
         let outcome = self
             .recorder
             .operation(
@@ -232,6 +233,7 @@ impl Client {
         self.shared.counters.count(outcome.response().is_some());
         if let Some(response) = outcome.response() {
             self.shared.seen.writes.add(&request, response);
+            self.shared.seen.cues.note_done(&request, response);
         }
         if let Some(header) = outcome.response().and_then(|response| response.header()) {
             self.shared.seen.saw(header.revision);

@@ -9,6 +9,7 @@ mod budget_pace;
 mod cleanup;
 mod client;
 mod compaction;
+pub(crate) mod cues;
 mod draw;
 mod gate;
 mod kubernetes;
@@ -59,6 +60,7 @@ pub struct Seen {
     has_progress: AtomicBool,
     /// Those of clients and of steps.
     writes: Arc<recent_writes::RecentWrites>,
+    cues: Arc<cues::Cues>,
     /// Each client holds a receiver until it has its last response.
     running_clients: watch::Sender<()>,
     lists: Arc<lists::Generations>,
@@ -73,6 +75,10 @@ impl Seen {
 
     pub(crate) fn with_writes(self, writes: Arc<recent_writes::RecentWrites>) -> Self {
         Self { writes, ..self }
+    }
+
+    pub(crate) fn with_cues(self, cues: Arc<cues::Cues>) -> Self {
+        Self { cues, ..self }
     }
 
     pub(crate) fn after_preload(revision: i64) -> Self {

@@ -33,6 +33,10 @@ const FIRST_CHOSEN_WATCH_ID: i64 = 1 << 40;
 /// How long a stream is read after its last watch was canceled, so that messages after the cancellation are recorded.
 const LINGER: Duration = Duration::from_millis(50);
 
+/// Half of the streams are dropped this long after their cancellations, without waiting for the confirmations, as etcd's
+/// own client does after its last watch.
+const BEFORE_DROP: Duration = Duration::from_millis(2);
+
 pub(super) struct WatchClient<'a> {
     pub(super) client: u32,
     pub(super) member: &'a str,
@@ -408,6 +412,10 @@ pub(super) async fn watch(
                             if messages.try_send(wrap_request(cancel)).is_ok() {
                                 watch.meanwhile.taken_back = now;
                             }
+                        }
+                        if watches.all[0].id % 4 < 2 && watches.open().any(|watch| watch.is_canceling()) {
+                            tokio::time::sleep(BEFORE_DROP).await;
+                            break None;
                         }
                     }
                     () = shared.wait_stopped() => {

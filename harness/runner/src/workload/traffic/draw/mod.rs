@@ -1,5 +1,6 @@
 //! Generates a client's next request from its seed and the responses it has seen.
 
+mod follow_up;
 mod keys_only;
 mod locks;
 mod wide;
@@ -21,6 +22,7 @@ use tokio::sync::watch;
 
 use super::Shared;
 use super::compaction::Compaction;
+use super::cues::{Cues, Topic};
 use super::kubernetes::ApiServer;
 use super::lists::Lists;
 use super::tombstone::Tombstone;
@@ -49,7 +51,6 @@ pub(super) struct Draw {
     rng: ChaCha20Rng,
     profile: Profile,
     weights: Vec<(Operation, u32)>,
-    total: u32,
     client: u32,
     padding: String,
     values: u64,
@@ -69,6 +70,9 @@ pub(super) struct Draw {
     streams: Arc<AtomicBool>,
     has_serializable: bool,
     requested_leases: Arc<Mutex<Vec<i64>>>,
+    cues: Arc<Cues>,
+    /// What the request that is being generated is about, if it is a follow-up.
+    topic: Topic,
     /// The client's login, if it has a password.
     pub(super) login: Option<Request>,
 }
@@ -84,7 +88,6 @@ impl Draw {
             rng: ChaCha20Rng::seed_from_u64(seed),
             profile: profile.clone(),
             weights: Vec::new(),
-            total: 0,
             client,
             padding: "x".repeat(value_bytes as usize),
             values: 0,
@@ -102,6 +105,8 @@ impl Draw {
             streams: Arc::clone(&shared.streams),
             has_serializable: shared.has_serializable,
             requested_leases: Arc::clone(&shared.leases),
+            cues: Arc::clone(&shared.seen.cues),
+            topic: Topic::default(),
             login: None,
         };
         draw.set_weights(&profile.weights);
@@ -110,9 +115,8 @@ impl Draw {
 
     pub(super) fn set_weights(&mut self, weights: &Weights) {
         self.weights = weights.entries();
-        self.total = self.weights.iter().map(|(_, weight)| weight).sum();
         assert!(
-            self.total > 0,
+            self.weights.iter().any(|(_, weight)| *weight > 0),
             "a profile without weights passed validation"
         );
     }
@@ -154,14 +158,9 @@ impl Draw {
         if let Some(next) = self.tombstone.take().or_else(|| self.api_server.take()) {
             return next;
         }
-        let mut point = self.rng.random_range(0..self.total);
-        let mut operation = Operation::Get;
-        for (candidate, weight) in &self.weights {
-            if point < *weight {
-                operation = *candidate;
-                break;
-            }
-            point -= weight;
+        let operation = sample(&mut self.rng, &self.weights);
+        if operation == Operation::FollowUp {
+            return self.follow_up().await;
         }
         if operation == Operation::LeaseKeepAliveRevoked {
             let mut revoked = self.revoked.subscribe();
@@ -187,7 +186,8 @@ impl Draw {
             Operation::GetAtRevision => {
                 let key = self.key();
                 let back = self.rng.random_range(0..30);
-                let revision = (self.seen_revision - back).max(1);
+                let past = (self.seen_revision - back).max(1);
+                let revision = self.topic_revision([-1, 0]).unwrap_or(past);
                 range(RangeRequest {
                     key,
                     revision,
@@ -242,6 +242,10 @@ impl Draw {
             Operation::ListOrdered => range(self.ordered()),
             Operation::Put => Request::Put(self.put(0)),
             Operation::PutHalf => Request::Put(self.partial_put()),
+            Operation::PutLease if self.topic.lease.is_some() => {
+                let lease = self.any_lease();
+                Request::Put(self.put_with_lease(lease))
+            }
             Operation::PutLease if !self.held.is_empty() => {
                 let lease = self.held[self.rng.random_range(0..self.held.len())];
                 Request::Put(self.put_with_lease(lease))
@@ -335,7 +339,8 @@ impl Draw {
             },
             Operation::Compact => {
                 let back = self.rng.random_range(0..50);
-                match self.compaction.at(self.seen_revision - back) {
+                let own_put = self.compaction.at(self.seen_revision - back);
+                match self.topic.revision.or(own_put) {
                     Some(revision) => Request::Compact {
                         revision,
                         physical: self.rng.random_bool(0.5),
@@ -409,6 +414,10 @@ impl Draw {
             Operation::Login => self.login.clone().unwrap_or_else(|| self.probe()),
             Operation::ElectionLeader => self.ask_for_leader(),
             Operation::LeaseRevokeNewest => self.revoke_newest_lease(),
+            Operation::TxnRead => Request::Txn(self.read_only_txn()),
+            Operation::FollowUp => {
+                unreachable!("`next` waits for its cue, and no cue is followed by it")
+            }
         }
     }
 
@@ -423,6 +432,9 @@ impl Draw {
     }
 
     fn key(&mut self) -> Bytes {
+        if let Some(key) = self.topic.key.take() {
+            return key;
+        }
         let prefix = self.prefix();
         self.key_of(&prefix)
     }
@@ -460,8 +472,11 @@ impl Draw {
         }
     }
 
-    /// A lease that any client has requested, or 1 if there is none.
+    /// The topic's lease, or else one that any client has requested, or 1 if there is none.
     fn any_lease(&mut self) -> i64 {
+        if let Some(lease) = self.topic.lease {
+            return lease;
+        }
         let requested = self.requested_leases.lock();
         let leases = requested.unwrap_or_else(PoisonError::into_inner);
         match leases.len() {
@@ -588,7 +603,7 @@ impl Draw {
         WatchRequest {
             key,
             range_end,
-            start_revision,
+            start_revision: self.topic_revision([0, 1]).unwrap_or(start_revision),
             prev_kv: self.rng.random_bool(0.5),
             progress_notify: self.rng.random_bool(0.5),
             fragment: self.rng.random_bool(0.5),
@@ -676,6 +691,19 @@ impl Draw {
             lease: put.lease,
         };
     }
+}
+
+/// Samples an operation by its weight. Some weight must be positive.
+fn sample(rng: &mut ChaCha20Rng, weights: &[(Operation, u32)]) -> Operation {
+    let total: u32 = weights.iter().map(|(_, weight)| weight).sum();
+    let mut point = rng.random_range(0..total);
+    for (operation, weight) in weights {
+        if point < *weight {
+            return *operation;
+        }
+        point -= weight;
+    }
+    unreachable!("the point is below the sum of the weights")
 }
 
 /// Whether clients sample this key. Other keys, such as those of lists and locks, are unlimited in number.

@@ -1,0 +1,170 @@
+//! Generates the *storms*: short, crowded scenarios that look for races between goroutines.
+//!
+//! A hold exposes a race only if the conflicting operation happens during it, so the traffic limits detection. In a storm,
+//! many slow clients share a few keys and follow up on each other's requests, and something disturbs the store several
+//! times per second. Threads are delayed wherever etcd synchronises. A storm is a row of `storms.toml`.
+
+use std::fmt;
+use std::sync::LazyLock;
+
+use serde::Deserialize;
+use toml::{Table, toml};
+
+use super::combination::write_fields;
+use super::swarm::{reader_operations, set_weight};
+use super::{COMPOSED, merge, schedule};
+use crate::plan::{DelayThreads, Operation};
+use crate::{Error, Scenario};
+
+/// The writing clients of all members together. There are as many readers.
+const CROWD: u32 = 12;
+
+/// The requests per second of all writing clients in a cluster, and of all readers. A single member gets twice as many.
+const PACE: u32 = 150;
+
+/// About half of a writing client's requests follow up on another one, and most of a reader's.
+const FOLLOW_UP_WEIGHT: i64 = 100;
+
+const ABOUT: &str = "Many clients share a few keys, and act at once on each other's requests. Meanwhile threads are held \
+    briefly wherever etcd synchronises, and its queues and retry timers are short. At the end, all members are compared, \
+    restarted and compared again. See docs/races.md.";
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Storm {
+    name: String,
+    title: String,
+    /// How many seeds a suite runs, unless the user sets a number of runs.
+    pub seeds: u64,
+    members: u32,
+    /// How often `steps` repeat.
+    rounds: usize,
+    steps: Vec<Table>,
+    /// What it adds to the common fields.
+    fields: Table,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct StormFile {
+    common: Table,
+    storm: Vec<Storm>,
+}
+
+static STORMS: LazyLock<StormFile> = LazyLock::new(|| {
+    toml::from_str(include_str!("storms.toml"))
+        .unwrap_or_else(|error| panic!("storms.toml: {error}"))
+});
+
+/// Something that a storm can do without.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Part {
+    Delays,
+    ShortQueues,
+}
+
+impl Part {
+    pub const ALL: [Self; 2] = [Self::Delays, Self::ShortQueues];
+}
+
+impl fmt::Display for Part {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Delays => "delayed threads",
+            Self::ShortQueues => "short queues and retry timers",
+        })
+    }
+}
+
+impl Storm {
+    pub fn named(name: &str) -> Option<&'static Self> {
+        STORMS.storm.iter().find(|storm| storm.name == name)
+    }
+
+    /// The row of a built-in scenario. `None` for an edited copy.
+    pub fn of(scenario: &Scenario) -> Option<&'static Self> {
+        let mut storms = STORMS.storm.iter().zip(files());
+        let (storm, _) = storms.find(|(_, (_, text))| *text == scenario.text)?;
+        Some(storm)
+    }
+
+    /// The scenario with only these parts.
+    pub fn scenario_with(&self, parts: &[Part]) -> Result<Scenario, Error> {
+        Scenario::built_in(&self.file(), &self.text(parts))
+    }
+
+    fn file(&self) -> String {
+        format!("generated/{}.toml", self.name)
+    }
+
+    fn text(&self, parts: &[Part]) -> String {
+        let Self {
+            name,
+            title,
+            members,
+            ..
+        } = self;
+        let shrinks = parts.contains(&Part::ShortQueues);
+        let mut fields = STORMS.common.clone();
+        let cluster = toml! { members = (*members) shrink = shrinks };
+        merge(&mut fields, toml! { cluster = cluster });
+        merge(&mut fields, self.fields.clone());
+        add_crowd(&mut fields, *members);
+
+        let mut groups = vec![self.steps.clone(); self.rounds];
+        if parts.contains(&Part::Delays) {
+            groups.insert(0, vec![delay_threads()]);
+        }
+        groups.push(schedule::final_restart(false));
+        groups.push(schedule::final_traffic());
+
+        let mut text = format!(
+            "name = \"{name}\"\ntitle = \"{title}\"\nabout = \"{ABOUT}\"\n{COMPOSED} = true\n"
+        );
+        write_fields(&mut text, &fields, &groups);
+        text
+    }
+}
+
+/// The name and text of each storm's file.
+pub(crate) fn files() -> impl Iterator<Item = (&'static str, &'static str)> {
+    static FILES: LazyLock<Vec<(String, String)>> = LazyLock::new(|| {
+        let file = |storm: &Storm| (storm.file(), storm.text(&Part::ALL));
+        STORMS.storm.iter().map(file).collect()
+    });
+    FILES
+        .iter()
+        .map(|(file, text)| (file.as_str(), text.as_str()))
+}
+
+/// Replaces the clients of a scenario by a crowd, which sends the same operations.
+pub(super) fn add_crowd(fields: &mut Table, members: u32) {
+    set_weight(fields, Operation::FollowUp, FOLLOW_UP_WEIGHT);
+    let each = CROWD.div_ceil(members);
+    let pace = if members == 1 { 2 * PACE } else { PACE };
+    let rate = pace / (each * members);
+    let reads = reader_operations(fields);
+    let traffic = toml! {
+        clients = each
+        rate = rate
+        readers = each
+        reader_rate = rate
+        reader_operations = reads
+    };
+    merge(fields, toml! { traffic = traffic });
+}
+
+/// Some races need one long hold, and others many short ones. With a larger budget for its apply loop, a member that lags would never catch up.
+pub(super) fn delay_threads() -> Table {
+    toml! {
+        do = "delay_threads"
+        target = "all"
+        fault = (DelayThreads::OF_COMPARISON)
+        up_to = ["15 ms", "30 ms"]
+        threads = 6
+        budget = 300
+        goroutine_budget = 35
+        optional = true
+    }
+}
