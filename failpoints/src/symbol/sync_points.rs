@@ -78,8 +78,8 @@ impl Symbols {
             .collect()
     }
 
-    /// A line gets at most one point before its first effect. After a release, the point is the start of the next line,
-    /// since an inlined unlock has only then woken its waiters.
+    /// A line gets at most one point. After a release, or a call that may have one, the point is the start of the next line:
+    /// an inlined unlock has only then woken its waiters. No point precedes a function's first call, since its caller has one.
     fn points_in<'a>(
         &self,
         source: Option<SourceMap<'a>>,
@@ -90,14 +90,18 @@ impl Symbols {
         let mut labels = LineLabels::new(source, function);
         let mut points: Vec<LineStart> = Vec::new();
         let mut releasing_line: Option<String> = None;
+        let mut is_first_effect = true;
         for instruction in self.decode(function).unwrap_or_default() {
-            let (is_before, is_after) = match effects.get(&instruction.ip()) {
-                Some(Effect::Acquires | Effect::CallsIndirectly) => (true, false),
-                Some(Effect::Calls(entry)) => (synchronising.contains(entry), false),
+            let effect = effects.get(&instruction.ip());
+            let (is_before, is_after) = match effect {
+                None => (false, false),
+                Some(Effect::Calls(entry)) if !synchronising.contains(entry) => (false, false),
+                Some(Effect::Calls(_) | Effect::CallsIndirectly) => (!is_first_effect, true),
+                Some(Effect::Acquires) => (true, false),
                 Some(Effect::Publishes) => (true, true),
                 Some(Effect::Releases) => (false, true),
-                None => (false, false),
             };
+            is_first_effect &= !is_before && !is_after;
             let is_padding = instruction.mnemonic() == Mnemonic::Int3;
             if (is_before || is_after || releasing_line.is_some()) && !is_padding {
                 let point = labels.at(instruction.ip());
@@ -116,9 +120,11 @@ impl Symbols {
     }
 }
 
-/// Whether a function is an initialiser, or belongs to the code that protoc generates.
+/// Whether a function is an initialiser or the wrapper of a deferred call, or belongs to the code that protoc generates.
 fn is_generated(function: &str) -> bool {
-    function.contains("pb.") || function.contains("pb/") || function.contains(".init.")
+    ["pb.", "pb/", ".init.", ".deferwrap"]
+        .iter()
+        .any(|part| function.contains(part))
 }
 
 fn effect_of_call(callee: Function<'_>) -> Effect {

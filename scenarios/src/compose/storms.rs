@@ -109,12 +109,17 @@ impl Storm {
         let mut fields = STORMS.common.clone();
         let cluster = toml! { members = (*members) shrink = shrinks };
         merge(&mut fields, toml! { cluster = cluster });
+        if *members == 1 {
+            // No peer can time out, and a restart waits for an election.
+            let timers = toml! { heartbeat = "20 ms" election = "100 ms" };
+            merge(&mut fields, toml! { cluster = timers });
+        }
         merge(&mut fields, self.fields.clone());
         add_crowd(&mut fields, *members);
 
         let mut groups = vec![self.steps.clone(); self.rounds];
         if parts.contains(&Part::Delays) {
-            groups.insert(0, vec![delay_threads()]);
+            groups.insert(0, vec![delay_threads(*members)]);
         }
         groups.push(schedule::final_restart(false));
         groups.push(schedule::final_traffic());
@@ -156,15 +161,18 @@ pub(super) fn add_crowd(fields: &mut Table, members: u32) {
 }
 
 /// Some races need one long hold, and others many short ones. With a larger budget for its apply loop, a member that lags would never catch up.
-pub(super) fn delay_threads() -> Table {
+/// A write waits for the holds of several members, so each member of a cluster has less.
+pub(super) fn delay_threads(members: u32) -> Table {
+    let budget = if members == 1 { 500 } else { 250 };
+    let goroutine_budget = if members == 1 { 40 } else { 25 };
     toml! {
         do = "delay_threads"
         target = "all"
         fault = (DelayThreads::OF_COMPARISON)
         up_to = ["15 ms", "30 ms"]
         threads = 6
-        budget = 300
-        goroutine_budget = 35
+        budget = budget
+        goroutine_budget = goroutine_budget
         optional = true
     }
 }

@@ -373,7 +373,7 @@ impl Swarm {
             insert("idle", vec![pause, resume]);
         }
         if self.has(|effect| matches!(effect, Effect::Delays)) {
-            groups.insert(0, vec![storms::delay_threads()]);
+            groups.insert(0, vec![storms::delay_threads(self.members)]);
             groups.push(vec![
                 toml! { do = "disarm" after = "500 ms" fault = (DelayThreads::OF_COMPARISON) },
             ]);

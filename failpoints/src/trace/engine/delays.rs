@@ -21,16 +21,16 @@ use crate::trace::wire::OriginalBytes;
 const SPREAD: f64 = 50.0;
 
 /// Sites are first set at different times, or one request would be held at every site on its path.
-const STAGGER_MAX: Duration = Duration::from_millis(500);
+const STAGGER_MAX: Duration = Duration::from_secs(1);
 
 /// The time that a released thread gets to leave its site.
 const REST_MIN: Duration = Duration::from_millis(2);
 
 /// For how long unspent budget accumulates.
-const SAVINGS_MAX: Duration = Duration::from_millis(500);
+const SAVINGS_MAX: Duration = Duration::from_millis(250);
 
 /// The share of the time in which some thread may be held.
-const DISTURBED_PERCENT: u32 = 70;
+const DISTURBED_PERCENT: u32 = 80;
 
 pub(super) struct DelaySchedule {
     settings: Delays,
@@ -225,7 +225,7 @@ mod tests {
                 undisturbed_ms += u64::from(held.is_empty());
             }
             let percent = undisturbed_ms / (SECONDS * 10);
-            assert!((25..=35).contains(&percent), "{lateness:?}: {percent}");
+            assert!((15..=25).contains(&percent), "{lateness:?}: {percent}");
         }
     }
 

@@ -1,6 +1,6 @@
 //! The `delay_threads` step: an armed fault that outlasts restarts, and whose every hold is recorded.
 //!
-//! The delays begin within half a second, and again after each restart of a target. They end with `disarm`, `heal` or
+//! The delays begin within a second, and again after each restart of a target. They end with `disarm`, `heal` or
 //! the traffic, before watchers wait for their last events. Before Go 1.20, threads are held after calls, and an offset
 //! replaces the line number. A line takes one to three breakpoints, and the limit is 20,000. Beyond it, an optional step
 //! gets a sample, and any other skips the scenario. So does one that names Go's standard library, in which breakpoints are not safe.

@@ -2,7 +2,7 @@
 //!
 //! Most races need two requests for the same thing within a few milliseconds, which independent clients seldom send.
 
-use checker::history::{AuthRequest, Bytes, PutRequest, Request, Response, TxnOp};
+use checker::history::{Bytes, MaintenanceRequest, PutRequest, Request, Response, TxnOp};
 use scenarios::plan::Operation;
 use tokio::sync::watch;
 
@@ -16,12 +16,13 @@ pub(super) enum Cue {
     GrantDone,
     RevokeSent,
     CompactionSent,
+    DefragmentationSent,
     AuthChangeSent,
 }
 
 /// The operations that may follow each cue. A client sends only those that it has a weight for.
 #[rustfmt::skip]
-pub(super) const FOLLOW_UPS: [(Cue, &[Operation]); 8] = {
+pub(super) const FOLLOW_UPS: [(Cue, &[Operation]); 9] = {
     use Operation as O;
     [
         (Cue::WriteSent,      &[O::Get, O::GetSerializable, O::List, O::ListSerializable, O::TxnRead, O::Watch, O::Put, O::Delete, O::TxnCas, O::KubeGet, O::KubeUpdate]),
@@ -31,6 +32,7 @@ pub(super) const FOLLOW_UPS: [(Cue, &[Operation]); 8] = {
         (Cue::GrantDone,      &[O::LeaseKeepAliveAny, O::LeaseTimeToLiveAny, O::LeaseRevokeAny, O::LeaseList, O::PutLease]),
         (Cue::RevokeSent,     &[O::LeaseKeepAliveAny, O::LeaseTimeToLiveAny, O::LeaseRevokeAny, O::LeaseList, O::PutLease, O::List]),
         (Cue::CompactionSent, &[O::GetAtRevision, O::List, O::ListSerializable, O::TxnRead, O::Watch, O::Put]),
+        (Cue::DefragmentationSent, &[O::Get, O::GetAtRevision, O::List, O::ListSerializable, O::Watch, O::Put, O::LeaseGrant]),
         (Cue::AuthChangeSent, &[O::Login, O::Get, O::GetSerializable, O::Watch, O::Put]),
     ]
 };
@@ -78,7 +80,8 @@ impl Cues {
                 topic.revision = Some(*revision);
                 Cue::CompactionSent
             }
-            Request::Auth(change) if !matches!(change, AuthRequest::Enable) => Cue::AuthChangeSent,
+            Request::Maintenance(MaintenanceRequest::Defragment) => Cue::DefragmentationSent,
+            Request::Auth(_) => Cue::AuthChangeSent,
             _ => {
                 let Some(key) = written_key(request) else {
                     return;

@@ -56,7 +56,11 @@ impl Draw {
         match cue {
             Cue::AttachSent | Cue::GrantDone | Cue::RevokeSent => weights.lease_grant > 0,
             Cue::AuthChangeSent => self.login.is_some(),
-            Cue::WriteSent | Cue::PutDone | Cue::DeleteDone | Cue::CompactionSent => true,
+            Cue::WriteSent
+            | Cue::PutDone
+            | Cue::DeleteDone
+            | Cue::CompactionSent
+            | Cue::DefragmentationSent => true,
         }
     }
 
