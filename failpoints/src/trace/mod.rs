@@ -128,6 +128,8 @@ pub struct Delays {
     pub budget_percent: u32,
     /// The same for the holds of one goroutine.
     pub goroutine_budget_percent: u32,
+    /// The start and end of the function that calls the handlers of requests. If it is known, only they get the longest holds.
+    pub request_handler: Option<(u64, u64)>,
 }
 
 /// The code location or system call at which a fault triggers.

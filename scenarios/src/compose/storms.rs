@@ -17,7 +17,7 @@ use crate::plan::{DelayThreads, Operation};
 use crate::{Error, Scenario};
 
 /// The writing clients of all members together. There are as many readers.
-const CROWD: u32 = 12;
+const CROWD: u32 = 15;
 
 /// The requests per second of all writing clients in a cluster, and of all readers. A single member gets twice as many.
 const PACE: u32 = 150;
@@ -163,14 +163,14 @@ pub(super) fn add_crowd(fields: &mut Table, members: u32) {
 /// Some races need one long hold, and others many short ones. With a larger budget for its apply loop, a member that lags would never catch up.
 /// A write waits for the holds of several members, so each member of a cluster has less.
 pub(super) fn delay_threads(members: u32) -> Table {
-    let budget = if members == 1 { 500 } else { 250 };
+    let budget = if members == 1 { 900 } else { 400 };
     let goroutine_budget = if members == 1 { 40 } else { 25 };
     toml! {
         do = "delay_threads"
         target = "all"
         fault = (DelayThreads::OF_COMPARISON)
-        up_to = ["15 ms", "30 ms"]
-        threads = 6
+        up_to = ["60 ms", "120 ms"]
+        threads = 12
         budget = budget
         goroutine_budget = goroutine_budget
         optional = true

@@ -9,7 +9,7 @@ use crate::fields::Fields;
 use crate::plan::{Act, Plan, Step};
 
 /// A held thread keeps its processor (P), and a garbage collection stops all others until it is released.
-const ENVIRONMENT: [(&str, &str); 2] = [("GOMAXPROCS=", "8"), ("GOGC=", "400")];
+const ENVIRONMENT: [(&str, &str); 2] = [("GOMAXPROCS=", "16"), ("GOGC=", "800")];
 
 /// A long hold would freeze the member for as long, so garbage is collected only when the heap reaches a limit.
 const LONG_HOLD_ENVIRONMENT: [(&str, &str); 3] = [
@@ -20,7 +20,7 @@ const LONG_HOLD_ENVIRONMENT: [(&str, &str); 3] = [
 
 const ALL_CODE: &str = "*";
 
-const THREADS_MAX: u64 = 6;
+const THREADS_MAX: u64 = 12;
 const HOLD_MS_MAX: u64 = SECOND / MS;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -7,10 +7,11 @@
 //! Every site is rare at first, and becomes so again when traffic slows down. So a hold also needs unspent budget.
 //! Each goroutine has a smaller budget of its own. Loops on which all requests wait then keep up, while the handlers of requests are held more often.
 //!
-//! A held thread may have a lock that all others need. So the time in which any thread is held has a budget too, and a
-//! process runs at full speed for the rest. That budget counts what holds really took, which is more on a busy machine.
+//! A held thread may have a lock that all others need. So holds come in rounds, and each round is followed by a pause in
+//! which the process runs at full speed. The pause begins when the last thread is really released, which is later on a busy machine.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use crate::rng::SplitMix64;
@@ -29,8 +30,23 @@ const REST_MIN: Duration = Duration::from_millis(2);
 /// For how long unspent budget accumulates.
 const SAVINGS_MAX: Duration = Duration::from_millis(250);
 
-/// The share of the time in which some thread may be held.
-const DISTURBED_PERCENT: u32 = 80;
+/// For how long a round begins new holds.
+const ROUND: Duration = Duration::from_millis(600);
+
+/// The ratio of a round's real length to the pause after it.
+const ROUND_PER_PAUSE: u32 = 4;
+
+/// A request's handler is held this many times as long as other goroutines, if the two can be told apart. It delays only its
+/// own request, and often races with a whole write. A loop delays all requests, and mostly races with a quick read.
+const HANDLER_FACTOR: u32 = 4;
+
+/// The goroutine that has reached a site.
+#[derive(Clone, Copy)]
+pub(super) enum Holder {
+    RequestHandler,
+    /// Any other goroutine, by its address.
+    Goroutine(u64),
+}
 
 pub(super) struct DelaySchedule {
     settings: Delays,
@@ -39,15 +55,13 @@ pub(super) struct DelaySchedule {
     resting: BTreeSet<(Instant, u64)>,
     set_since: BTreeMap<u64, Instant>,
     reached: BTreeSet<u64>,
-    /// When the current holds end.
-    hold_ends: Vec<Instant>,
+    held_threads: u32,
     /// The time by which the budget covers all holds so far.
     paid_at: Instant,
     /// The same for each goroutine whose holds are not yet covered.
     goroutines_paid_at: BTreeMap<u64, Instant>,
-    /// The end of the latest hold, and the time by which [`DISTURBED_PERCENT`] covers the disturbance up to then.
-    disturbed_until: Instant,
-    disturbance_paid_at: Instant,
+    round_start: Instant,
+    last_release: Instant,
     /// The code at all sites, including the resting ones.
     pub(super) original_bytes: OriginalBytes,
 }
@@ -60,11 +74,11 @@ impl DelaySchedule {
             resting: BTreeSet::new(),
             set_since: BTreeMap::new(),
             reached: BTreeSet::new(),
-            hold_ends: Vec::new(),
+            held_threads: 0,
             paid_at: now,
             goroutines_paid_at: BTreeMap::new(),
-            disturbed_until: now,
-            disturbance_paid_at: now,
+            round_start: now,
+            last_release: now,
             original_bytes: Vec::new(),
         };
         let stagger = schedule.mean_rest(sites.len()).min(STAGGER_MAX);
@@ -77,11 +91,22 @@ impl DelaySchedule {
 
     /// The rest with which this many hot sites use up the budget.
     fn mean_rest(&self, sites: usize) -> Duration {
-        let mean_hold = self
-            .settings
-            .longest
-            .mul_f64((1.0 - 1.0 / SPREAD) / SPREAD.ln());
+        // About half of the sites are in handlers.
+        let longest = (self.settings.longest + self.longest_in_loop()) / 2;
+        let mean_hold = longest.mul_f64((1.0 - 1.0 / SPREAD) / SPREAD.ln());
         price(mean_hold, self.settings.budget_percent).mul_f64(sites as f64)
+    }
+
+    fn longest_in_loop(&self) -> Duration {
+        match self.settings.request_handler {
+            Some(_) => self.settings.longest / HANDLER_FACTOR,
+            None => self.settings.longest,
+        }
+    }
+
+    /// The code of the function that calls the handlers of requests.
+    pub(super) fn request_handler(&self) -> Option<Range<u64>> {
+        self.settings.request_handler.map(|(start, end)| start..end)
     }
 
     pub(super) fn next_due(&self) -> Option<Instant> {
@@ -99,41 +124,61 @@ impl DelaySchedule {
     }
 
     /// Lets a site rest. Returns how long to hold the thread that hit it, if the limits allow a hold.
-    pub(super) fn hit(&mut self, site: u64, goroutine: u64, now: Instant) -> Option<Duration> {
+    pub(super) fn hit(&mut self, site: u64, holder: Holder, now: Instant) -> Option<Duration> {
         let since = self.set_since.remove(&site)?;
         self.reached.insert(site);
-        let hold = self
-            .settings
-            .longest
-            .div_f64(SPREAD.powf(self.rng.fraction()));
+        if !self.is_in_round(now) {
+            // The site keeps its turn.
+            let retry = REST_MIN + ROUND.mul_f64(self.rng.fraction());
+            self.resting.insert((now + retry, site));
+            return None;
+        }
+        let longest = match holder {
+            Holder::RequestHandler => self.settings.longest,
+            Holder::Goroutine(_) => self.longest_in_loop(),
+        };
+        let hold = longest.div_f64(SPREAD.powf(self.rng.fraction()));
         let rest = self
             .mean_rest(self.reached.len())
             .mul_f64(2.0 * self.rng.fraction());
         self.resting
             .insert(((since + rest).max(now + hold + REST_MIN), site));
-        self.hold_ends.retain(|end| *end > now);
-        self.goroutines_paid_at.retain(|_, paid_at| *paid_at > now);
-        let goroutine_paid_at = self.goroutines_paid_at.entry(goroutine).or_insert(now);
-        let prolongs_disturbance = now + hold > self.disturbed_until;
-        if self.hold_ends.len() >= self.settings.threads as usize
-            || prolongs_disturbance && self.disturbance_paid_at > now + SAVINGS_MAX
-            || self.paid_at.max(*goroutine_paid_at) > now + SAVINGS_MAX
-        {
+        if self.held_threads >= self.settings.threads || self.paid_at > now + SAVINGS_MAX {
             return None;
         }
-        *goroutine_paid_at += price(hold, self.settings.goroutine_budget_percent);
+        if let Holder::Goroutine(goroutine) = holder {
+            self.goroutines_paid_at.retain(|_, paid_at| *paid_at > now);
+            let paid_at = self.goroutines_paid_at.entry(goroutine).or_insert(now);
+            if *paid_at > now + SAVINGS_MAX {
+                return None;
+            }
+            *paid_at += price(hold, self.settings.goroutine_budget_percent);
+        }
         self.paid_at = self.paid_at.max(now) + price(hold, self.settings.budget_percent);
-        self.hold_ends.push(now + hold);
-        self.charge_disturbance(now, now + hold);
+        self.held_threads += 1;
         Some(hold)
     }
 
-    /// Pays for the part of a hold that no other hold covers. It is called again with the real end.
-    pub(super) fn charge_disturbance(&mut self, start: Instant, end: Instant) {
-        let added = end.saturating_duration_since(start.max(self.disturbed_until));
-        self.disturbed_until = self.disturbed_until.max(end);
-        self.disturbance_paid_at =
-            self.disturbance_paid_at.max(start) + price(added, DISTURBED_PERCENT);
+    /// Notes the real end of a hold.
+    pub(super) fn release(&mut self, now: Instant) {
+        self.held_threads = self.held_threads.saturating_sub(1);
+        self.last_release = now;
+    }
+
+    /// Whether a hold may begin. Starts the next round once the pause is over.
+    fn is_in_round(&mut self, now: Instant) -> bool {
+        if now < self.round_start + ROUND {
+            return true;
+        }
+        let length = self
+            .last_release
+            .saturating_duration_since(self.round_start);
+        let has_paused =
+            self.held_threads == 0 && now >= self.last_release + length / ROUND_PER_PAUSE;
+        if has_paused {
+            self.round_start = now;
+        }
+        has_paused
     }
 }
 
@@ -148,97 +193,133 @@ mod tests {
 
     const SECONDS: u64 = 100;
 
-    /// The holds in a process that passes all of its set sites at this interval.
-    fn holds(sites: u64, threads: u32, interval_ms: usize) -> Vec<(Instant, Duration)> {
-        holds_by_site(sites, threads, interval_ms, 50).concat()
+    const SETTINGS: Delays = Delays {
+        seed: 1,
+        longest: Duration::from_millis(50),
+        threads: 6,
+        budget_percent: 50,
+        goroutine_budget_percent: 50,
+        request_handler: None,
+    };
+
+    /// A process that passes all of its set sites at an interval. One goroutine passes the even sites, and handlers the odd ones.
+    struct Process {
+        settings: Delays,
+        sites: u64,
+        interval_ms: usize,
+        /// How much longer than planned each hold lasts.
+        lateness: Duration,
     }
 
-    /// The holds at the even and at the odd sites. Only one goroutine passes the even sites, and a new one each odd site.
-    fn holds_by_site(
-        sites: u64,
-        threads: u32,
-        interval_ms: usize,
-        goroutine_budget_percent: u32,
-    ) -> [Vec<(Instant, Duration)>; 2] {
-        let start = Instant::now();
-        let settings = Delays {
-            seed: 1,
-            longest: Duration::from_millis(50),
-            threads,
-            budget_percent: 50,
-            goroutine_budget_percent,
-        };
-        let mut schedule = DelaySchedule::new(settings, &(0..sites).collect::<Vec<_>>(), start);
-        let mut holds = [Vec::new(), Vec::new()];
-        for millis in (1_000..=SECONDS * 1_000).step_by(interval_ms) {
-            let now = start + Duration::from_millis(millis);
-            while let Some(site) = schedule.pop_due(now) {
-                let goroutine = (site % 2) * millis;
-                let hold = schedule.hit(site, goroutine, now);
-                holds[site as usize % 2].extend(hold.map(|hold| (now, hold)));
+    const BUSY: Process = Process {
+        settings: SETTINGS,
+        sites: 30,
+        interval_ms: 1,
+        lateness: Duration::ZERO,
+    };
+
+    struct Hold {
+        site: u64,
+        time: Range<Instant>,
+    }
+
+    impl Process {
+        fn holds(&self) -> Vec<Hold> {
+            let start = Instant::now();
+            let sites: Vec<_> = (0..self.sites).collect();
+            let mut schedule = DelaySchedule::new(self.settings, &sites, start);
+            let mut holds = Vec::new();
+            let mut ends: Vec<Instant> = Vec::new();
+            for millis in (1_000..=SECONDS * 1_000).step_by(self.interval_ms) {
+                let now = start + Duration::from_millis(millis);
+                ends.sort();
+                for end in ends.extract_if(.., |end| *end <= now) {
+                    schedule.release(end);
+                }
+                while let Some(site) = schedule.pop_due(now) {
+                    let holder = [Holder::Goroutine(1), Holder::RequestHandler][site as usize % 2];
+                    if let Some(hold) = schedule.hit(site, holder, now) {
+                        let time = now..now + hold + self.lateness;
+                        ends.push(time.end);
+                        holds.push(Hold { site, time });
+                    }
+                }
             }
+            holds
         }
-        holds
+    }
+
+    fn lengths(holds: &[Hold], parity: u64) -> impl Iterator<Item = Duration> {
+        let own = holds.iter().filter(move |hold| hold.site % 2 == parity);
+        own.map(|hold| hold.time.end - hold.time.start)
+    }
+
+    fn seconds_held(holds: &[Hold]) -> [u64; 2] {
+        [0, 1].map(|parity| lengths(holds, parity).sum::<Duration>().as_secs())
     }
 
     #[test]
     fn hot_sites_share_the_budget_however_many_they_are() {
         for sites in [3, 30, 1_900] {
-            let held: Duration = holds(sites, 6, 1).iter().map(|(_, hold)| *hold).sum();
-            assert!((40..=50).contains(&held.as_secs()), "{sites}: {held:?}");
+            let held: u64 = seconds_held(&Process { sites, ..BUSY }.holds())
+                .iter()
+                .sum();
+            assert!((28..=50).contains(&held), "{sites}: {held} s");
         }
     }
 
     #[test]
     fn a_long_lived_goroutine_is_held_only_within_its_own_budget() {
-        let seconds = holds_by_site(30, 6, 1, 10).map(|holds| {
-            let held: Duration = holds.iter().map(|(_, hold)| *hold).sum();
-            held.as_secs()
-        });
-        assert!(matches!(seconds, [9..=10, 20..=50]), "{seconds:?}");
+        let mut process = BUSY;
+        process.settings.goroutine_budget_percent = 10;
+        let seconds = seconds_held(&process.holds());
+        assert!(matches!(seconds, [8..=10, 18..=50]), "{seconds:?}");
+    }
+
+    #[test]
+    fn only_handlers_get_the_longest_holds() {
+        let mut process = BUSY;
+        process.settings.request_handler = Some((0, 1));
+        let holds = process.holds();
+        let longest = [0, 1].map(|parity| lengths(&holds, parity).max().unwrap().as_millis());
+        assert!(matches!(longest, [10..=12, 45..=50]), "{longest:?}");
     }
 
     #[test]
     fn a_process_is_undisturbed_for_part_of_the_time_even_if_holds_end_late() {
-        for lateness in [Duration::ZERO, Duration::from_millis(40)] {
-            let start = Instant::now();
-            let settings = Delays {
-                seed: 1,
-                longest: Duration::from_millis(50),
-                threads: 6,
-                budget_percent: 600,
-                goroutine_budget_percent: 100,
-            };
-            let sites: Vec<_> = (0..300).collect();
-            let mut schedule = DelaySchedule::new(settings, &sites, start);
-            let mut held: Vec<(Instant, Instant)> = Vec::new();
-            let mut undisturbed_ms = 0;
-            for millis in 0..SECONDS * 1_000 {
-                let now = start + Duration::from_millis(millis);
-                for (since, end) in held.extract_if(.., |(_, end)| *end <= now) {
-                    schedule.charge_disturbance(since, end);
-                }
-                while let Some(site) = schedule.pop_due(now) {
-                    let hold = schedule.hit(site, site, now);
-                    held.extend(hold.map(|hold| (now, now + hold + lateness)));
-                }
-                undisturbed_ms += u64::from(held.is_empty());
+        for lateness in [Duration::ZERO, Duration::from_millis(400)] {
+            let mut process = Process { lateness, ..BUSY };
+            process.settings.budget_percent = 600;
+            let holds = process.holds();
+            let mut disturbed_until = holds[0].time.start;
+            let mut undisturbed = Duration::ZERO;
+            for Hold { time, .. } in holds {
+                undisturbed += time.start.saturating_duration_since(disturbed_until);
+                disturbed_until = disturbed_until.max(time.end);
             }
-            let percent = undisturbed_ms / (SECONDS * 10);
-            assert!((15..=25).contains(&percent), "{lateness:?}: {percent}");
+            assert!(
+                (19..=30).contains(&undisturbed.as_secs()),
+                "{lateness:?}: {undisturbed:?}"
+            );
         }
     }
 
     #[test]
     fn a_rare_site_is_held_at_every_hit() {
-        assert_eq!(holds(3, 6, 1_000).len() as u64, 3 * SECONDS);
+        let process = Process {
+            sites: 3,
+            interval_ms: 1_000,
+            ..BUSY
+        };
+        assert_eq!(process.holds().len() as u64, 3 * SECONDS);
     }
 
     #[test]
     fn no_more_threads_are_held_than_allowed() {
-        let mut holds = holds(30, 1, 1);
-        holds.sort();
+        let mut process = BUSY;
+        process.settings.threads = 1;
+        let holds = process.holds();
         assert!(holds.len() > 100);
-        assert!(holds.is_sorted_by(|(start, hold), (next, _)| *start + *hold <= *next));
+        assert!(holds.is_sorted_by(|hold, next| hold.time.end <= next.time.start));
     }
 }

@@ -8,6 +8,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::time::{ClockId, clock_gettime};
 use nix::unistd::Pid;
 
+use super::delays::Holder;
 use super::frames::{self, Memory};
 use super::thread::{Held, Hold, ResumeAction, State};
 use super::tracee::Tracee;
@@ -89,7 +90,7 @@ impl Tracee {
             for (tid, hold) in ended {
                 let armed = self.arms.get_mut(&hold.arm);
                 if let Some(delays) = armed.and_then(|armed| armed.delays.as_mut()) {
-                    delays.charge_disturbance(hold.since, Instant::now());
+                    delays.release(Instant::now());
                 }
                 // The CPU clock reads zero after the process has exited.
                 let others = cpu.saturating_sub(hold.cpu);
@@ -205,10 +206,17 @@ impl Tracee {
             }
             if let Some(delays) = &mut armed.delays {
                 self.points.remove_at(id, address, &self.memory);
-                // Every release of Go keeps the running goroutine in the last word of thread-local storage.
-                let goroutine = self.memory.word(registers.fs_base.wrapping_sub(8));
-                let Some(hold) = delays.hit(address, goroutine.unwrap_or_default(), Instant::now())
-                else {
+                let is_handler = delays.request_handler().is_some_and(|caller| {
+                    frames::called_from(&self.memory, at_boundary, stack, frame, &[caller])
+                });
+                let holder = if is_handler {
+                    Holder::RequestHandler
+                } else {
+                    // Every release of Go keeps the running goroutine in the last word of thread-local storage.
+                    let goroutine = self.memory.word(registers.fs_base.wrapping_sub(8));
+                    Holder::Goroutine(goroutine.unwrap_or_default())
+                };
+                let Some(hold) = delays.hit(address, holder, Instant::now()) else {
                     continue;
                 };
                 self.out.event(Event::Reached { arm: id, address });

@@ -23,6 +23,9 @@ pub(crate) const SITES_MAX: usize = 20_000;
 /// The start of the import paths of etcd's own packages.
 const ETCD_MODULE: &str = "go.etcd.io/etcd/";
 
+/// The function of gRPC that calls the handler of each request.
+const REQUEST_HANDLER: &str = "grpc.(*Server).handleStream";
+
 /// How long after a tracer's failure the exit of its process may be noticed.
 const EXIT_LIMIT: Duration = Duration::from_secs(2);
 
@@ -245,15 +248,19 @@ impl Cluster {
             let unmatched = patterns.filter(|pattern| symbols.find_all(pattern).is_empty());
             functions.extend(unmatched.cloned());
         }
-        let delays = Delays {
-            seed: step.seed.parse::<u64>()? ^ fnv1a(name.as_bytes()),
-            longest: Duration::from_millis(step.up_to_ms),
-            threads: step.threads,
-            budget_percent: step.budget,
-            goroutine_budget_percent: step.goroutine_budget,
-        };
         let start = async {
             let bias = symbols.bias_in(process.pid())?;
+            let handler = symbols.find(REQUEST_HANDLER).ok();
+            let delays = Delays {
+                seed: step.seed.parse::<u64>()? ^ fnv1a(name.as_bytes()),
+                longest: Duration::from_millis(step.up_to_ms),
+                threads: step.threads,
+                budget_percent: step.budget,
+                goroutine_budget_percent: step.goroutine_budget,
+                request_handler: handler
+                    .filter(|_| step.covers_all_code())
+                    .map(|handler| (handler.entry + bias, handler.end + bias)),
+            };
             let addresses: Vec<_> = sites.iter().map(|site| site.address + bias).collect();
             let tracer = self.inner.tracing.tracers.of(&process).await?;
             let events = tracer.events();
