@@ -117,7 +117,6 @@ pub use clients::{client_scenarios, parse_action};
 pub use compose::{CRASH_STATES, Composed, Row, combination, compose_with, rows};
 pub use compose::{compose, with_function_kill};
 #[doc(hidden)]
-#[doc(hidden)]
 pub use compose::{storms, swarm};
 #[doc(hidden)]
 pub use consent::is_release;

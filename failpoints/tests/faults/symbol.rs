@@ -434,3 +434,27 @@ fn only_functions_with_other_code_or_callees_count_as_changed() {
     assert_eq!(callers, [new.find("main.moves").unwrap()]);
     assert_eq!(new.references(callers[0]).functions, ["main.grows"]);
 }
+
+#[test]
+fn sync_points_precede_an_acquisition_and_follow_a_release() {
+    /// lock cmpxchg [rax], ecx
+    const LOCK: Op = Op::Raw(&[0xf0, 0x0f, 0xb1, 0x08]);
+    const COMPUTE: Op = Op::Call("own/a.compute");
+    let functions: [(_, &[Op]); 6] = [
+        ("runtime.closechan", &[RET]),
+        ("own/a.compute", &[CHECK, RET]),
+        ("own/a.locks", &[COMPUTE, LOCK, COMPUTE, RET]),
+        ("own/a.closes", &[Op::Call("runtime.closechan"), RET]),
+        ("own/a.calls", &[Op::Call("own/a.locks"), RET]),
+        ("other/a.locks", &[LOCK, RET]),
+    ];
+    let (symbols, built) = open(&Binary::new(Layout::Go120, &functions));
+    let points = symbols.sync_points("own/");
+    let addresses: Vec<_> = points.iter().map(|point| point.address).collect();
+    // A call takes five bytes.
+    let expected = [(2, 5), (3, 0), (3, 5), (4, 5)];
+    assert_eq!(
+        addresses,
+        expected.map(|(function, offset)| built.entries[function] + offset)
+    );
+}

@@ -46,6 +46,7 @@ mod replaced;
 mod reproduce;
 mod segments;
 mod shrink;
+mod storms;
 mod tables;
 mod taken_address;
 mod test;

@@ -399,7 +399,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn smoke_has_its_core_and_the_scenarios_of_each_fixed_data_bug() {
+    fn smoke_has_its_core_the_storms_and_the_scenarios_of_each_fixed_data_bug() {
         use scenarios::bugs::{NEWEST, Severity, record};
         let newest = NEWEST.last().unwrap();
         let mut expected: std::collections::BTreeSet<_> = record()
@@ -409,6 +409,8 @@ mod tests {
             .collect();
         assert!(expected.contains("auth-txn-read"));
         expected.extend(smoke::CORE);
+        let names = scenarios::library().iter().map(|all| all.name.as_str());
+        expected.extend(names.filter(|name| name.starts_with("storm-")));
         let suite = SuiteName::Smoke.scenarios();
         assert_eq!(
             expected,

@@ -20,7 +20,7 @@ pub(super) enum Cue {
     AuthChangeSent,
 }
 
-/// The operations that may follow each cue. A client sends only those that it has a weight for.
+/// The operations that may follow each cue, in the order of [`Cue`]. A client sends only those that it has a weight for.
 #[rustfmt::skip]
 pub(super) const FOLLOW_UPS: [(Cue, &[Operation]); 9] = {
     use Operation as O;
@@ -130,4 +130,31 @@ fn written_key(request: &Request) -> Option<&Bytes> {
 /// A compaction may follow [`Cue::PutDone`], and must not be at a delete; see [`super::compaction`].
 fn is_single_put(request: &Request) -> bool {
     matches!(request, Request::Txn(txn) if matches!(txn.success[..], [TxnOp::Put(_)]))
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn each_cue_has_its_row_and_no_follow_up_waits_again() {
+        for (index, (cue, operations)) in FOLLOW_UPS.into_iter().enumerate() {
+            assert_eq!(cue as usize, index);
+            assert!(!operations.contains(&Operation::FollowUp), "{cue:?}");
+        }
+    }
+
+    #[test]
+    fn a_client_gets_the_next_cue_of_its_kind_and_no_earlier_one() {
+        let cues = Cues::default();
+        cues.note_sent(&Request::LeaseRevoke { id: 1 });
+        let mut next = Box::pin(cues.next(Cue::RevokeSent));
+        assert_eq!((&mut next).now_or_never(), None);
+        cues.note_sent(&Request::Put(PutRequest::default()));
+        assert_eq!((&mut next).now_or_never(), None);
+        cues.note_sent(&Request::LeaseRevoke { id: 2 });
+        assert_eq!(next.now_or_never().unwrap().lease, Some(2));
+    }
 }
