@@ -37,6 +37,9 @@ pub struct Storm {
     /// How many seeds a suite runs, unless the user sets a number of runs.
     pub seeds: u64,
     members: u32,
+    /// Whether its file operations are recorded. That exposes a race whose only harm is a wrong commit, without a kill right after it.
+    #[serde(default)]
+    records: bool,
     /// How often `steps` repeat.
     rounds: usize,
     steps: Vec<Table>,
@@ -62,10 +65,7 @@ static STORMS: LazyLock<StormFile> = LazyLock::new(|| {
 pub enum Part {
     Delays,
     ShortQueues,
-}
-
-impl Part {
-    pub const ALL: [Self; 2] = [Self::Delays, Self::ShortQueues];
+    Recording,
 }
 
 impl fmt::Display for Part {
@@ -73,6 +73,7 @@ impl fmt::Display for Part {
         f.write_str(match self {
             Self::Delays => "delayed threads",
             Self::ShortQueues => "short queues and retry timers",
+            Self::Recording => "the check of every commit and sync",
         })
     }
 }
@@ -87,6 +88,14 @@ impl Storm {
         let mut storms = STORMS.storm.iter().zip(files());
         let (storm, _) = storms.find(|(_, (_, text))| *text == scenario.text)?;
         Some(storm)
+    }
+
+    pub fn parts(&self) -> Vec<Part> {
+        let mut parts = vec![Part::Delays, Part::ShortQueues];
+        if self.records {
+            parts.push(Part::Recording);
+        }
+        parts
     }
 
     /// The scenario with only these parts.
@@ -114,6 +123,9 @@ impl Storm {
             let timers = toml! { heartbeat = "20 ms" election = "100 ms" };
             merge(&mut fields, toml! { cluster = timers });
         }
+        if parts.contains(&Part::Recording) {
+            merge(&mut fields, toml! { cluster = { crash_states = 1 } });
+        }
         merge(&mut fields, self.fields.clone());
         add_crowd(&mut fields, *members);
 
@@ -135,7 +147,7 @@ impl Storm {
 /// The name and text of each storm's file.
 pub(crate) fn files() -> impl Iterator<Item = (&'static str, &'static str)> {
     static FILES: LazyLock<Vec<(String, String)>> = LazyLock::new(|| {
-        let file = |storm: &Storm| (storm.file(), storm.text(&Part::ALL));
+        let file = |storm: &Storm| (storm.file(), storm.text(&storm.parts()));
         STORMS.storm.iter().map(file).collect()
     });
     FILES

@@ -173,4 +173,6 @@ weights! {
     /// Waits briefly for a request of another client or of a step, and then sends one of the client's other operations
     /// for the same key, revision or lease.
     FollowUp follow_up = 0
+    /// A put or a get that the client cancels at about the time of its response.
+    GiveUp give_up = 0
 }

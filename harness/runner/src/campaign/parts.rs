@@ -66,7 +66,7 @@ impl Cell<'_> {
             }
             Ok(ready)
         };
-        prepare_fitting(&storms::Part::ALL, prepare, storms::Part::to_string)
+        prepare_fitting(&storm.parts(), prepare, storms::Part::to_string)
     }
 
     fn prepare_instead(&self, scenario: &Scenario) -> anyhow::Result<PreparedRun> {

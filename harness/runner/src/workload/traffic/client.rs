@@ -1,6 +1,6 @@
 //! A client that is pinned to one member and sends one unary request at a time.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use checker::history::{ErrorOrigin, Outcome, Request, Response};
@@ -16,6 +16,9 @@ use super::watcher::{WatchClient, WatchOptions, login_request, watch};
 /// Initial and maximum backoff after a request with an unknown outcome.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(200));
 
+/// A request with a shorter timeout would seldom be sent.
+const PATIENCE_MIN: Duration = Duration::from_millis(1);
+
 pub type ClientEnd = Result<(), RecorderGone>;
 
 pub struct Client {
@@ -30,6 +33,8 @@ pub struct Client {
     by_certificate: bool,
     /// Whether the client keeps sending every kind of request while its member is unavailable.
     pub(super) is_persistent: bool,
+    /// How long the latest request with a response took.
+    latency: Duration,
     recorder: Recorder,
     shared: Shared,
 }
@@ -89,6 +94,7 @@ impl Client {
             renewals: RenewalStream::default(),
             by_certificate,
             is_persistent: false,
+            latency: Duration::ZERO,
             recorder,
             shared,
         })
@@ -172,9 +178,10 @@ impl Client {
                 break;
             };
             let is_write = request.writes();
+            let gives_up = self.draw.patience.is_some();
             let outcome = self.call(request).await?;
             drop(sending);
-            if is_unavailable(&outcome) {
+            if is_unavailable(&outcome) && !gives_up {
                 next = Next::after_failure(is_write, self.is_persistent);
                 self.pause(&mut backoff).await;
             } else {
@@ -212,7 +219,15 @@ impl Client {
             None
         };
         let (session, mut renewals) = (&mut self.session, std::mem::take(&mut self.renewals));
-        let limit = self.request_timeout;
+        let limit = match self.draw.patience.take() {
+            Some(patience) => self
+                .latency
+                .mul_f64(patience)
+                .max(PATIENCE_MIN)
+                .min(self.request_timeout),
+            None => self.request_timeout,
+        };
+        let start = Instant::now();
         self.shared.seen.cues.note_sent(&request);
         let outcome = self
             .recorder
@@ -232,6 +247,7 @@ impl Client {
         }
         self.shared.counters.count(outcome.response().is_some());
         if let Some(response) = outcome.response() {
+            self.latency = start.elapsed();
             self.shared.seen.writes.add(&request, response);
             self.shared.seen.cues.note_done(&request, response);
         }

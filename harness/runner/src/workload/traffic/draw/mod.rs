@@ -73,6 +73,8 @@ pub(super) struct Draw {
     cues: Arc<Cues>,
     /// What the request that is being generated is about, if it is a follow-up.
     topic: Topic,
+    /// If the client cancels the request that was generated last: after how many times its usual latency.
+    pub(super) patience: Option<f64>,
     /// The client's login, if it has a password.
     pub(super) login: Option<Request>,
 }
@@ -107,6 +109,7 @@ impl Draw {
             requested_leases: Arc::clone(&shared.leases),
             cues: Arc::clone(&shared.seen.cues),
             topic: Topic::default(),
+            patience: None,
             login: None,
         };
         draw.set_weights(&profile.weights);
@@ -415,6 +418,15 @@ impl Draw {
             Operation::ElectionLeader => self.ask_for_leader(),
             Operation::LeaseRevokeNewest => self.revoke_newest_lease(),
             Operation::TxnRead => Request::Txn(self.read_only_txn()),
+            Operation::GiveUp => {
+                self.patience = Some(self.rng.random_range(0.0..2.0));
+                let is_put = self.rng.random_bool(0.7);
+                self.request(if is_put {
+                    Operation::Put
+                } else {
+                    Operation::Get
+                })
+            }
             Operation::FollowUp => {
                 unreachable!("`next` waits for its cue, and no cue is followed by it")
             }
