@@ -13,7 +13,7 @@ use scenarios::{Overrides, Scenario};
 use crate::campaign::shard::Shard;
 
 /// Scenarios that take much longer than their traffic: they wait for etcd's own timers, or have many steps.
-const LONG: [&str; 12] = [
+const LONG: [&str; 13] = [
     "downgrade",
     "flipped-bit",
     "corrupt-alarm",
@@ -26,6 +26,7 @@ const LONG: [&str; 12] = [
     "upgrade",
     "upgrade-log",
     "upgrade-replace",
+    scenarios::recovery::NAME,
 ];
 
 /// The seed of the plans from which durations are estimated.

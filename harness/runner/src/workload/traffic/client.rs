@@ -33,7 +33,7 @@ pub struct Client {
     by_certificate: bool,
     /// Whether the client keeps sending every kind of request while its member is unavailable.
     pub(super) is_persistent: bool,
-    /// How long the latest request with a response took.
+    /// A moving average of the time that requests take.
     latency: Duration,
     recorder: Recorder,
     shared: Shared,
@@ -247,7 +247,7 @@ impl Client {
         }
         self.shared.counters.count(outcome.response().is_some());
         if let Some(response) = outcome.response() {
-            self.latency = start.elapsed();
+            self.latency = (3 * self.latency + start.elapsed()) / 4;
             self.shared.seen.writes.add(&request, response);
             self.shared.seen.cues.note_done(&request, response);
         }
