@@ -324,6 +324,10 @@ fn all_zero_weights_are_rejected() {
         &format!("[traffic]\nprofile = \"writes\"\n[traffic.weights]\n{zeros}"),
         "my.toml:3:1: traffic: all operation weights are zero, so clients would send no requests",
     );
+    refused(
+        &format!("[traffic]\nprofile = \"writes\"\n[traffic.weights]\n{zeros}follow_up = 1"),
+        "my.toml:3:1: traffic: follow_up chooses among the other operations, so give some of them a weight",
+    );
 }
 
 #[test]

@@ -11,6 +11,8 @@ use crate::run::RecordedStep;
 use crate::run::{Class, Run, released};
 use crate::verdict::{Circumstances, Finding, constant_words};
 
+const FAILURE_LINES_MAX: usize = 8;
+
 /// The number of failed steps whose messages are carried into later segments.
 const CARRIED_FAILURES_MAX: usize = 20;
 
@@ -153,7 +155,9 @@ impl PlanProgress {
             1 => format!("a step of the plan failed: {first}"),
             more => format!("{more} steps of the plan failed, first {first}"),
         };
-        Some(Finding::new(title, lines.map(str::to_owned).collect()))
+        // The title counts all failures. Most of the later ones only follow from the first.
+        let details = lines.take(FAILURE_LINES_MAX).map(str::to_owned);
+        Some(Finding::new(title, details.collect()))
     }
 
     fn silence_finding(&self) -> Option<Finding> {

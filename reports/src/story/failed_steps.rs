@@ -40,7 +40,10 @@ impl Story {
         }
         let mut line = format!("{step} failed: {}", first.reason);
         if !later.is_empty() {
-            line += &format!("; {} failed too", count(later.len(), "later step"));
+            line += &format!(
+                "; {} failed or did not run",
+                count(later.len(), "later step")
+            );
         }
         Some(line)
     }

@@ -245,14 +245,15 @@ fn traffic(plan: &Plan) -> Vec<String> {
     let profile = &traffic.profile;
     let mut flaws = Vec::new();
     let mut flaw = |wrong: bool, message: &str| flaws.extend(wrong.then(|| message.to_owned()));
-    let idle = profile
-        .weights
-        .entries()
-        .iter()
-        .all(|(_, weight)| *weight == 0);
+    let mut sent = profile.weights.entries();
+    sent.retain(|(_, weight)| *weight > 0);
     flaw(
-        idle,
+        sent.is_empty(),
         "all operation weights are zero, so clients would send no requests",
+    );
+    flaw(
+        matches!(sent[..], [(crate::plan::Operation::FollowUp, _)]),
+        "follow_up chooses among the other operations, so give some of them a weight",
     );
     flaw(
         profile.prefixes.is_empty() || profile.keys == 0,

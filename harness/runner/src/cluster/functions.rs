@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 
 use failpoints::symbol::{Function, SymbolError, Symbols};
-use scenarios::plan::{Action, Arm, Binding, Edge, Place, Plan};
+use scenarios::plan::{Action, Arm, Binding, Edge, Place, Plan, StoreKind};
 
 use super::bind;
 use super::delays::find_sites;
@@ -79,6 +79,10 @@ pub fn check_faults(plan: &Plan, binary: &Path) -> Result<(), Unfit> {
                     None => Unfit::Store(why),
                 })?;
                 check_end(plan, arm, binary).map_err(|why| Unfit::Step(index, why))?;
+            }
+            Action::DelayThreads(_) if plan.store.kind == StoreKind::Embedded => {
+                let why = "threads cannot be delayed in the embedded store; pass a build of etcd as --store";
+                return Err(Unfit::Store(why.into()));
             }
             Action::DelayThreads(delays) => {
                 let symbols = of(binary).map_err(anyhow::Error::from);
