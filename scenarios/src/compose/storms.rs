@@ -131,7 +131,7 @@ impl Storm {
 
         let mut groups = vec![self.steps.clone(); self.rounds];
         if parts.contains(&Part::Delays) {
-            groups.insert(0, vec![delay_threads(*members)]);
+            add_delays(&mut groups, *members);
         }
         groups.push(schedule::final_restart(false));
         groups.push(schedule::final_traffic());
@@ -172,9 +172,17 @@ pub(super) fn add_crowd(fields: &mut Table, members: u32) {
     merge(fields, toml! { traffic = traffic });
 }
 
+/// Delays threads during these steps. They end before the final restart, which a busy machine could not finish with them.
+pub(super) fn add_delays(groups: &mut Vec<Vec<Table>>, members: u32) {
+    groups.insert(0, vec![delay_threads(members)]);
+    groups.push(vec![
+        toml! { do = "disarm" after = "500 ms" fault = (DelayThreads::OF_COMPARISON) },
+    ]);
+}
+
 /// Some races need one long hold, and others many short ones. With a larger budget for its apply loop, a member that lags would never catch up.
 /// A write waits for the holds of several members, so each member of a cluster has less.
-pub(super) fn delay_threads(members: u32) -> Table {
+fn delay_threads(members: u32) -> Table {
     let budget = if members == 1 { 900 } else { 400 };
     let goroutine_budget = if members == 1 { 40 } else { 25 };
     toml! {

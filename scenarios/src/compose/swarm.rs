@@ -11,7 +11,7 @@ use super::episodes::{self, Episode, Occurrence, Placement};
 use super::rows::{Content, is_for_readers, possible_weights};
 use super::{CRASH_STATES, merge, parse, rows, schedule, storms};
 use crate::names::suggest;
-use crate::plan::{DelayThreads, Operation};
+use crate::plan::Operation;
 use crate::stream::Stream;
 
 /// The name under which [`Plan::drawn`](crate::plan::Plan::drawn) lists the choices of a run, and `--set` fixes them.
@@ -373,10 +373,7 @@ impl Swarm {
             insert("idle", vec![pause, resume]);
         }
         if self.has(|effect| matches!(effect, Effect::Delays)) {
-            groups.insert(0, vec![storms::delay_threads(self.members)]);
-            groups.push(vec![
-                toml! { do = "disarm" after = "500 ms" fault = (DelayThreads::OF_COMPARISON) },
-            ]);
+            storms::add_delays(groups, self.members);
         }
     }
 

@@ -23,28 +23,47 @@ use crate::crash::served::{Served, ask, log_in};
 const CONTINUATION: u64 = 64;
 
 /// What a data directory held before the member started on it.
-#[derive(Clone, Copy)]
+#[derive(Default)]
 pub(super) struct FoundFiles {
     has_wal: bool,
     consistent_index: u64,
     /// Whether the crash has left a temporary file beside the database.
     has_leftover: bool,
+    /// The consistent index of each database that was received but not installed, by the index of its snapshot.
+    pub(super) received: BTreeMap<u64, u64>,
 }
 
 impl FoundFiles {
     pub(super) fn read(data: &Path) -> Self {
         let meta = Database::find(data).and_then(|database| Meta::read(&database));
-        let is_temporary = |entry: DirEntry| {
+        let is_temporary = |entry: &DirEntry| {
             let name = entry.file_name();
             name != "db" && !name.to_string_lossy().ends_with(".snap")
         };
         let entries = std::fs::read_dir(data.join("member/snap"));
+        let entries: Vec<_> = entries.into_iter().flatten().flatten().collect();
         Self {
-            has_leftover: entries.into_iter().flatten().flatten().any(is_temporary),
+            has_leftover: entries.iter().any(is_temporary),
+            received: entries.iter().filter_map(read_received).collect(),
             has_wal: wal_files(&data.join("member/wal")).is_ok_and(|files| !files.is_empty()),
             consistent_index: meta.map_or(0, |meta| meta.consistent_index),
         }
     }
+
+    /// The index up to which a member whose log ends at `last` may skip entries. It installs a received database when it starts.
+    /// That database is ahead of its snapshot if the sender was still replaying its own WAL.
+    pub(super) fn skips_until(&self, last: u64) -> u64 {
+        let installable = self.received.range(..=last).map(|(_, index)| *index);
+        installable.fold(self.consistent_index, u64::max)
+    }
+}
+
+/// The snapshot's index and the consistent index, if the file is a received database.
+fn read_received(entry: &DirEntry) -> Option<(u64, u64)> {
+    let name = entry.file_name();
+    let snapshot = u64::from_str_radix(name.to_str()?.strip_suffix(".snap.db")?, 16).ok()?;
+    let meta = Meta::read(&Database::open(&entry.path()).ok()?).ok()?;
+    Some((snapshot, meta.consistent_index))
 }
 
 #[derive(Default)]
@@ -172,7 +191,9 @@ impl Restarter<'_> {
         if let Some(problem) = find_broken_promise(promised, &position, index, &self.log) {
             return Ok(Some(StateResult::Bad(problem)));
         }
-        let index = index.max(serving.start);
+        let index = index
+            .max(serving.start)
+            .max(found.skips_until(position.matched));
         if index > self.log.last() {
             return uncompared(Uncompared::NoLog);
         }

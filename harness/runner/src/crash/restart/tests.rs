@@ -115,3 +115,10 @@ fn a_restarted_member_must_have_its_vote_its_entries_and_its_writes() {
         assert_eq!(problem.map(|problem| problem.kind).as_deref(), expected);
     }
 }
+
+#[test]
+fn a_member_skips_the_entries_that_a_received_database_has_beyond_its_snapshot() {
+    let mut found = etcd::FoundFiles::default();
+    found.received.insert(765, 766);
+    assert_eq!([764, 765].map(|last| found.skips_until(last)), [0, 766]);
+}
