@@ -74,7 +74,7 @@ impl<'a> Accounts<'a> {
             if increments.is_possible() || op.class != Class::Ok {
                 accounts.possible_increments.push(op.call);
             }
-            if increments.is_certain() {
+            if increments.is_certain() && op.class == Class::Ok {
                 accounts.certain_increments.push(op.latest());
             }
         }

@@ -129,9 +129,15 @@ fn only_a_restarted_member_may_use_a_forgotten_permission() {
 
 #[test]
 fn auth_revision_counts_forgotten_changes() {
-    for revision in 8..=10 {
+    let cases = [8, 9, 10].into_iter().flat_map(|revision| {
+        [
+            (revision, End::Ok, revision == 9),
+            (revision, End::Timeout, revision <= 9),
+        ]
+    });
+    for (revision, end, is_possible) in cases {
         let mut run = with_auth();
-        change(&mut run, revoke("k"), End::Ok);
+        change(&mut run, revoke("k"), end);
         run.pass_time();
         let response = Response::Accounts {
             header: run.sim.header("m1"),
@@ -147,7 +153,7 @@ fn auth_revision_counts_forgotten_changes() {
         expect(
             &mut run,
             Permitted,
-            (revision != 9).then_some(K::AuthListing),
+            (!is_possible).then_some(K::AuthListing),
         );
     }
 }
