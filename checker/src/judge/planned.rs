@@ -156,8 +156,12 @@ impl PlanProgress {
             more => format!("{more} steps of the plan failed, first {first}"),
         };
         // The title counts all failures. Most of the later ones only follow from the first.
-        let details = lines.take(FAILURE_LINES_MAX).map(str::to_owned);
-        Some(Finding::new(title, details.collect()))
+        let shown = lines.by_ref().take(FAILURE_LINES_MAX);
+        let mut details: Vec<_> = shown.map(str::to_owned).collect();
+        if lines.next().is_some() {
+            details.push("faults.jsonl has the remaining failures".into());
+        }
+        Some(Finding::new(title, details))
     }
 
     fn silence_finding(&self) -> Option<Finding> {

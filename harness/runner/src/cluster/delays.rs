@@ -250,16 +250,18 @@ impl Cluster {
         }
         let start = async {
             let bias = symbols.bias_in(process.pid())?;
-            let handler = symbols.find(REQUEST_HANDLER).ok();
+            let handler = if step.covers_all_code() {
+                symbols.find(REQUEST_HANDLER).ok()
+            } else {
+                None
+            };
             let delays = Delays {
                 seed: step.seed.parse::<u64>()? ^ fnv1a(name.as_bytes()),
                 longest: Duration::from_millis(step.up_to_ms),
                 threads: step.threads,
                 budget_percent: step.budget,
                 goroutine_budget_percent: step.goroutine_budget,
-                request_handler: handler
-                    .filter(|_| step.covers_all_code())
-                    .map(|handler| (handler.entry + bias, handler.end + bias)),
+                request_handler: handler.map(|handler| (handler.entry + bias, handler.end + bias)),
             };
             let addresses: Vec<_> = sites.iter().map(|site| site.address + bias).collect();
             let tracer = self.inner.tracing.tracers.of(&process).await?;

@@ -47,7 +47,7 @@ pub(super) struct Names {
 }
 
 /// The index with which a file's name ends, if the file has this suffix.
-fn index_in(path: &Path, suffix: &str) -> Option<u64> {
+pub(super) fn index_in(path: &Path, suffix: &str) -> Option<u64> {
     let stem = path.file_name()?.to_str()?.strip_suffix(suffix)?;
     u64::from_str_radix(stem.rsplit('-').next()?, 16).ok()
 }

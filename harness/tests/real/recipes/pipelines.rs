@@ -109,17 +109,16 @@ fn pods_share_the_grid_and_skip_what_needs_root() {
         pod.args(&args).args(["--seed", "1", "--out", index]);
         succeed(pod.args(["--nemesis=compact,power-loss", "--workload=kv,appends"]));
         let results = results(&machine.path("workspace").join(index));
-        outcomes.extend(
-            list(&results["cells"])
-                .iter()
-                .map(|cell| format!("{} {}", string(&cell["scenario"]), string(&cell["outcome"]))),
-        );
+        for cell in list(&results["cells"]) {
+            // Delays can provoke the two races in which etcd drops an event's previous value.
+            let is_provoked = |bug: &Value| string(&bug["name"]).ends_with("-event-without-previous");
+            let outcome = match string(&cell["outcome"]) {
+                "known" if list(&cell["bugs"]).iter().all(is_provoked) => "kept",
+                outcome => outcome,
+            };
+            outcomes.push(format!("{} {outcome}", string(&cell["scenario"])));
+        }
     }
-    // Cells with delays provoke etcd's known races, and pass with them.
-    let mut outcomes: Vec<_> = outcomes
-        .iter()
-        .map(|cell| cell.replace(" known", " kept"))
-        .collect();
     outcomes.sort();
     let expected = [
         "compact-under-appends kept",

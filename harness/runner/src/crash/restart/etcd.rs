@@ -60,9 +60,9 @@ impl FoundFiles {
 
 /// The snapshot's index and the consistent index, if the file is a received database.
 fn read_received(entry: &DirEntry) -> Option<(u64, u64)> {
-    let name = entry.file_name();
-    let snapshot = u64::from_str_radix(name.to_str()?.strip_suffix(".snap.db")?, 16).ok()?;
-    let meta = Meta::read(&Database::open(&entry.path()).ok()?).ok()?;
+    let path = entry.path();
+    let snapshot = crate::crash::shapes::index_in(&path, ".snap.db")?;
+    let meta = Meta::read(&Database::open(&path).ok()?).ok()?;
     Some((snapshot, meta.consistent_index))
 }
 
