@@ -331,6 +331,22 @@ async fn new_threads_are_armed_too() {
     assert_eq!(subject.number("threads 3"), 9);
 }
 
+/// An untraced thread would die of the breakpoint, and the process with it.
+#[tokio::test]
+#[ignore = "needs ptrace on x86-64"]
+async fn a_thread_that_is_created_while_the_tracer_attaches_is_traced() {
+    let mut subject = Subject::start();
+    for _ in 0..4 {
+        subject.ask("churn");
+    }
+    let tracer = subject.tracer().await;
+    for _ in 0..300 {
+        let arm = tracer.arm(subject.arm("busy", Act::Report)).await.unwrap();
+        assert_eq!(subject.number("call 2"), 3);
+        tracer.disarm(arm).await.unwrap();
+    }
+}
+
 #[tokio::test]
 #[ignore = "needs ptrace on x86-64"]
 async fn exec_clears_all_armed_faults() {

@@ -100,7 +100,7 @@ impl Tracee {
     pub(super) fn record(&mut self, options: Options) -> Result<(), Rejection> {
         let recorder = Recorder::new(options).map_err(|error| Rejection::Bad(error.to_string()))?;
         self.recorder = Some(recorder);
-        self.seize()
+        self.seize().map(drop)
     }
 
     /// Calls `act` with the recorder, and with a thread's memory and registers.

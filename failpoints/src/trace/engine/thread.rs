@@ -100,6 +100,14 @@ pub(super) fn state(pid: i32, tid: i32) -> Option<char> {
     stat.rsplit_once(") ")?.1.chars().next()
 }
 
+/// Whether a thread is in a system call that creates a thread, or has begun to run again (proc_pid_syscall(5)).
+pub(super) fn may_be_cloning(pid: i32, tid: i32) -> bool {
+    let call = std::fs::read_to_string(format!("/proc/{pid}/task/{tid}/syscall"));
+    let call = call.unwrap_or_default();
+    let number = call.split(' ').next().and_then(|text| text.parse().ok());
+    matches!(number, Some(libc::SYS_clone | libc::SYS_clone3)) || call.starts_with("running")
+}
+
 /// The process that traces a thread; 0 if none does.
 pub(super) fn tracer_of(pid: i32, tid: i32) -> Option<i32> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/task/{tid}/status")).ok()?;

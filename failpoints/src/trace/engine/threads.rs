@@ -14,8 +14,8 @@ impl Tracee {
     /// Attaches (`PTRACE_SEIZE`) to every thread that is not traced yet.
     ///
     /// Children of seized threads are attached automatically. Children of other threads appear only in /proc, so it is
-    /// rescanned until no new thread appears.
-    pub(super) fn seize(&mut self) -> Result<(), Rejection> {
+    /// rescanned until no new thread appears. Returns whether any thread had been untraced.
+    pub(super) fn seize(&mut self) -> Result<bool, Rejection> {
         let mut options = Options::PTRACE_O_TRACECLONE
             | Options::PTRACE_O_TRACEEXEC
             | Options::PTRACE_O_TRACESYSGOOD;
@@ -26,6 +26,7 @@ impl Tracee {
                 | Options::PTRACE_O_TRACEVFORK
                 | Options::PTRACE_O_EXITKILL;
         }
+        let mut has_attached = false;
         loop {
             let mut found = false;
             let listed = std::fs::read_dir(format!("/proc/{}/task", self.pid));
@@ -37,7 +38,7 @@ impl Tracee {
                     continue;
                 }
                 match ptrace::seize(Pid::from_raw(tid), options) {
-                    Ok(()) => {}
+                    Ok(()) => has_attached = true,
                     Err(Errno::EPERM) if tracer_of(self.pid, tid) == Some(own_pid()) => {}
                     // The thread is exiting.
                     Err(_) if !matches!(state(self.pid, tid), Some(s) if !"ZXx".contains(s)) => {
@@ -63,7 +64,7 @@ impl Tracee {
                 Rejection::Kernel(format!("cannot open /proc/{}/mem: {e}", self.pid))
             })?;
         }
-        Ok(())
+        Ok(has_attached)
     }
 
     pub(super) fn interrupt(&mut self, tid: i32) {

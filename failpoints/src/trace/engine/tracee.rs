@@ -193,7 +193,11 @@ impl Tracee {
 
     fn activate(&mut self, id: ArmId, mut armed: ArmedFault) -> Result<(), Rejection> {
         self.detaching = false;
-        self.seize()?;
+        // A `clone` that began before its thread was seized creates an untraced thread, which a breakpoint would kill. It
+        // appears in /proc only once that call is over.
+        while self.seize()? {
+            self.refresh_threads().map_err(Rejection::Kernel)?;
+        }
         if let Point::Code { addresses, entry } = &armed.arm.point {
             self.points
                 .add(id, addresses, *entry, &self.memory)
@@ -269,7 +273,9 @@ impl Tracee {
                 .map(|(tid, _)| *tid)
                 .collect();
             let is_stopped = |tid: &i32| {
-                waited > UNINTERRUPTIBLE_GRACE && thread::state(self.pid, *tid) == Some('D')
+                waited > UNINTERRUPTIBLE_GRACE
+                    && thread::state(self.pid, *tid) == Some('D')
+                    && !thread::may_be_cloning(self.pid, *tid)
             };
             if waiting.iter().all(is_stopped) {
                 return Ok(());
@@ -287,7 +293,7 @@ impl Tracee {
     /// Removes the breakpoints that a killed tracer left behind.
     pub(super) fn clear(&mut self, original_bytes: OriginalBytes) -> Result<(), String> {
         match self.seize() {
-            Ok(()) => {}
+            Ok(_) => {}
             Err(Rejection::Ended) => return Ok(()),
             Err(Rejection::Bad(reason) | Rejection::Kernel(reason)) => return Err(reason),
         }

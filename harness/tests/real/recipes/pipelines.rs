@@ -111,7 +111,8 @@ fn pods_share_the_grid_and_skip_what_needs_root() {
         let results = results(&machine.path("workspace").join(index));
         for cell in list(&results["cells"]) {
             // Delays can provoke the two races in which etcd drops an event's previous value.
-            let is_provoked = |bug: &Value| string(&bug["name"]).ends_with("-event-without-previous");
+            let is_provoked =
+                |bug: &Value| string(&bug["name"]).ends_with("-event-without-previous");
             let outcome = match string(&cell["outcome"]) {
                 "known" if list(&cell["bugs"]).iter().all(is_provoked) => "kept",
                 outcome => outcome,
