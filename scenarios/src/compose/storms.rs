@@ -131,7 +131,7 @@ impl Storm {
 
         let mut groups = vec![self.steps.clone(); self.rounds];
         if parts.contains(&Part::Delays) {
-            add_delays(&mut groups, *members);
+            add_delays(&mut groups, Budget::of_storm(*members));
         }
         groups.push(schedule::final_restart(false));
         groups.push(schedule::final_traffic());
@@ -155,7 +155,7 @@ pub(crate) fn files() -> impl Iterator<Item = (&'static str, &'static str)> {
         .map(|(file, text)| (file.as_str(), text.as_str()))
 }
 
-/// Replaces the clients of a scenario by a crowd, which sends the same operations.
+/// Replaces the clients of a scenario by a crowd, which sends the same operations. Its requests outlast a round of holds.
 pub(super) fn add_crowd(fields: &mut Table, members: u32) {
     set_weight(fields, Operation::FollowUp, FOLLOW_UP_WEIGHT);
     let each = CROWD.div_ceil(members);
@@ -168,31 +168,54 @@ pub(super) fn add_crowd(fields: &mut Table, members: u32) {
         readers = each
         reader_rate = rate
         reader_operations = reads
+        request_timeout = "2 s"
     };
     merge(fields, toml! { traffic = traffic });
 }
 
 /// Delays threads during these steps. They end before the final restart, which a busy machine could not finish with them.
-pub(super) fn add_delays(groups: &mut Vec<Vec<Table>>, members: u32) {
-    groups.insert(0, vec![delay_threads(members)]);
+pub(super) fn add_delays(groups: &mut Vec<Vec<Table>>, budget: Budget) {
+    groups.insert(0, vec![delay_threads(budget)]);
     groups.push(vec![
         toml! { do = "disarm" after = "500 ms" fault = (DelayThreads::OF_COMPARISON) },
     ]);
 }
 
-/// Some races need one long hold, and others many short ones. With a larger budget for its apply loop, a member that lags would never catch up.
-/// A write waits for the holds of several members, so each member of a cluster has less.
-fn delay_threads(members: u32) -> Table {
-    let budget = if members == 1 { 900 } else { 400 };
-    let goroutine_budget = if members == 1 { 40 } else { 25 };
+/// The sum of the holds of a member, and of one of its goroutines, in percent of the time.
+#[derive(Clone, Copy)]
+pub(super) struct Budget {
+    member: u32,
+    goroutine: u32,
+}
+
+impl Budget {
+    /// With a larger budget for its apply loop, a member that lags would never catch up. A write waits for the holds of
+    /// several members, so each member of a cluster has less.
+    fn of_storm(members: u32) -> Self {
+        let (member, goroutine) = if members == 1 { (900, 40) } else { (400, 25) };
+        Self { member, goroutine }
+    }
+
+    /// The members of a combination must also recover from its faults, and each hold costs processor time. So they share
+    /// one budget.
+    pub(super) fn of_combination(members: u32) -> Self {
+        Self {
+            member: 300 / members,
+            goroutine: 15,
+        }
+    }
+}
+
+/// Some races need one long hold, and others many short ones.
+fn delay_threads(budget: Budget) -> Table {
     toml! {
         do = "delay_threads"
         target = "all"
         fault = (DelayThreads::OF_COMPARISON)
         up_to = ["60 ms", "120 ms"]
         threads = 12
-        budget = budget
-        goroutine_budget = goroutine_budget
+        budget = (budget.member)
+        goroutine_budget = (budget.goroutine)
         optional = true
     }
 }

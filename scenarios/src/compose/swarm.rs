@@ -373,7 +373,7 @@ impl Swarm {
             insert("idle", vec![pause, resume]);
         }
         if self.has(|effect| matches!(effect, Effect::Delays)) {
-            storms::add_delays(groups, self.members);
+            storms::add_delays(groups, storms::Budget::of_combination(self.members));
         }
     }
 

@@ -7,8 +7,9 @@
 //! Every site is rare at first, and becomes so again when traffic slows down. So a hold also needs unspent budget.
 //! Each goroutine has a smaller budget of its own. Loops on which all requests wait then keep up, while the handlers of requests are held more often.
 //!
-//! A held thread may have a lock that all others need. So holds come in rounds, and each round is followed by a pause in
-//! which the process runs at full speed. The pause begins when the last thread is really released, which is later on a busy machine.
+//! A held thread may have a lock that all others need, and on a busy machine even a hit without a hold waits long for the
+//! tracer. So holds come in rounds, and each round with a hit is followed by a pause in which the reached sites have no
+//! breakpoints. Rounds follow the machine's clock, so all members of a cluster run at full speed at the same time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -33,8 +34,8 @@ const SAVINGS_MAX: Duration = Duration::from_millis(250);
 /// For how long a round begins new holds.
 const ROUND: Duration = Duration::from_millis(600);
 
-/// The ratio of a round's real length to the pause after it.
-const ROUND_PER_PAUSE: u32 = 4;
+/// For how long the process is undisturbed after the last hold of a round.
+const PAUSE: Duration = Duration::from_millis(200);
 
 /// A request's handler is held this many times as long as other goroutines, if the two can be told apart. It delays only its
 /// own request, and often races with a whole write. A loop delays all requests, and mostly races with a quick read.
@@ -60,14 +61,18 @@ pub(super) struct DelaySchedule {
     paid_at: Instant,
     /// The same for each goroutine whose holds are not yet covered.
     goroutines_paid_at: BTreeMap<u64, Instant>,
-    round_start: Instant,
-    last_release: Instant,
+    /// A time at which the rounds of all processes begin.
+    epoch: Instant,
+    /// When the next pause begins. `None` if there was no hit since the last one.
+    pause_due: Option<Instant>,
+    paused_until: Instant,
     /// The code at all sites, including the resting ones.
     pub(super) original_bytes: OriginalBytes,
 }
 
 impl DelaySchedule {
-    pub(super) fn new(settings: Delays, sites: &[u64], now: Instant) -> Self {
+    /// `uptime` is the machine's clock at `now`.
+    pub(super) fn new(settings: Delays, sites: &[u64], now: Instant, uptime: Duration) -> Self {
         let mut schedule = Self {
             settings,
             rng: SplitMix64::new(settings.seed),
@@ -77,8 +82,9 @@ impl DelaySchedule {
             held_threads: 0,
             paid_at: now,
             goroutines_paid_at: BTreeMap::new(),
-            round_start: now,
-            last_release: now,
+            epoch: now - remainder(uptime, period(&settings)),
+            pause_due: None,
+            paused_until: now,
             original_bytes: Vec::new(),
         };
         let stagger = schedule.mean_rest(sites.len()).min(STAGGER_MAX);
@@ -110,28 +116,59 @@ impl DelaySchedule {
     }
 
     pub(super) fn next_due(&self) -> Option<Instant> {
-        self.resting.first().map(|(due, _)| *due)
+        let site = self.resting.first().map(|(due, _)| *due);
+        site.into_iter().chain(self.pause_due).min()
+    }
+
+    /// Returns the sites whose breakpoints are to be removed now, because a pause begins.
+    pub(super) fn pop_paused(&mut self, now: Instant) -> Vec<u64> {
+        if self.pause_due.take_if(|due| *due <= now).is_none() {
+            return Vec::new();
+        }
+        let start = self.round_start(now);
+        if now < start + ROUND {
+            // The time of the pause has passed.
+            return Vec::new();
+        }
+        self.paused_until = start + period(&self.settings);
+        let set = self.set_since.keys().copied();
+        let sites: Vec<_> = set.filter(|site| self.reached.contains(site)).collect();
+        let due = self.paused_until;
+        self.resting.extend(sites.iter().map(|site| (due, *site)));
+        sites
     }
 
     /// Returns a site whose breakpoint is to be set now.
     pub(super) fn pop_due(&mut self, now: Instant) -> Option<u64> {
-        if self.next_due()? > now {
-            return None;
+        while self.resting.first()?.0 <= now {
+            let (_, site) = self.resting.pop_first()?;
+            if now >= self.paused_until {
+                self.set_since.entry(site).or_insert(now);
+                return Some(site);
+            }
+            self.postpone(site);
         }
-        let (_, site) = self.resting.pop_first()?;
-        self.set_since.insert(site, now);
-        Some(site)
+        None
+    }
+
+    /// Lets a site keep its turn for the next round.
+    fn postpone(&mut self, site: u64) {
+        let due = self.paused_until + ROUND.mul_f64(self.rng.fraction());
+        self.resting.insert((due, site));
     }
 
     /// Lets a site rest. Returns how long to hold the thread that hit it, if the limits allow a hold.
     pub(super) fn hit(&mut self, site: u64, holder: Holder, now: Instant) -> Option<Duration> {
         let since = self.set_since.remove(&site)?;
         self.reached.insert(site);
-        if !self.is_in_round(now) {
-            // The site keeps its turn.
-            let retry = REST_MIN + ROUND.mul_f64(self.rng.fraction());
-            self.resting.insert((now + retry, site));
+        if now < self.paused_until {
+            self.postpone(site);
             return None;
+        }
+        if self.pause_due.is_none() {
+            let end = self.round_start(now) + ROUND;
+            let next_end = end + period(&self.settings);
+            self.pause_due = Some(if now < end { end } else { next_end });
         }
         let longest = match holder {
             Holder::RequestHandler => self.settings.longest,
@@ -160,26 +197,22 @@ impl DelaySchedule {
     }
 
     /// Notes the real end of a hold.
-    pub(super) fn release(&mut self, now: Instant) {
+    pub(super) fn release(&mut self) {
         self.held_threads = self.held_threads.saturating_sub(1);
-        self.last_release = now;
     }
 
-    /// Whether a hold may begin. Starts the next round once the pause is over.
-    fn is_in_round(&mut self, now: Instant) -> bool {
-        if now < self.round_start + ROUND {
-            return true;
-        }
-        let length = self
-            .last_release
-            .saturating_duration_since(self.round_start);
-        let has_paused =
-            self.held_threads == 0 && now >= self.last_release + length / ROUND_PER_PAUSE;
-        if has_paused {
-            self.round_start = now;
-        }
-        has_paused
+    fn round_start(&self, now: Instant) -> Instant {
+        now - remainder(now - self.epoch, period(&self.settings))
     }
+}
+
+/// The time from the start of one round to that of the next.
+fn period(settings: &Delays) -> Duration {
+    ROUND + settings.longest + PAUSE
+}
+
+fn remainder(time: Duration, period: Duration) -> Duration {
+    Duration::from_nanos((time.as_nanos() % period.as_nanos()) as u64)
 }
 
 /// The time in which a budget covers a hold.
@@ -207,15 +240,12 @@ mod tests {
         settings: Delays,
         sites: u64,
         interval_ms: usize,
-        /// How much longer than planned each hold lasts.
-        lateness: Duration,
     }
 
     const BUSY: Process = Process {
         settings: SETTINGS,
         sites: 30,
         interval_ms: 1,
-        lateness: Duration::ZERO,
     };
 
     struct Hold {
@@ -227,19 +257,19 @@ mod tests {
         fn holds(&self) -> Vec<Hold> {
             let start = Instant::now();
             let sites: Vec<_> = (0..self.sites).collect();
-            let mut schedule = DelaySchedule::new(self.settings, &sites, start);
+            let mut schedule = DelaySchedule::new(self.settings, &sites, start, Duration::ZERO);
             let mut holds = Vec::new();
             let mut ends: Vec<Instant> = Vec::new();
             for millis in (1_000..=SECONDS * 1_000).step_by(self.interval_ms) {
                 let now = start + Duration::from_millis(millis);
-                ends.sort();
-                for end in ends.extract_if(.., |end| *end <= now) {
-                    schedule.release(end);
+                for _ in ends.extract_if(.., |end| *end <= now) {
+                    schedule.release();
                 }
+                schedule.pop_paused(now);
                 while let Some(site) = schedule.pop_due(now) {
                     let holder = [Holder::Goroutine(1), Holder::RequestHandler][site as usize % 2];
                     if let Some(hold) = schedule.hit(site, holder, now) {
-                        let time = now..now + hold + self.lateness;
+                        let time = now..now + hold;
                         ends.push(time.end);
                         holds.push(Hold { site, time });
                     }
@@ -286,21 +316,21 @@ mod tests {
     }
 
     #[test]
-    fn a_process_is_undisturbed_for_part_of_the_time_even_if_holds_end_late() {
-        for lateness in [Duration::ZERO, Duration::from_millis(400)] {
-            let mut process = Process { lateness, ..BUSY };
-            process.settings.budget_percent = 600;
-            let holds = process.holds();
-            let mut disturbed_until = holds[0].time.start;
-            let mut undisturbed = Duration::ZERO;
-            for Hold { time, .. } in holds {
-                undisturbed += time.start.saturating_duration_since(disturbed_until);
-                disturbed_until = disturbed_until.max(time.end);
-            }
-            assert!(
-                (19..=30).contains(&undisturbed.as_secs()),
-                "{lateness:?}: {undisturbed:?}"
-            );
+    fn processes_pause_at_the_same_time_without_breakpoints_at_reached_sites() {
+        let boot = Instant::now();
+        let at = |millis| boot + Duration::from_millis(millis);
+        for start_ms in [0, 333] {
+            let uptime = Duration::from_millis(start_ms);
+            let mut schedule = DelaySchedule::new(SETTINGS, &[1, 2], at(start_ms), uptime);
+            // The third round lasts from 1,700 to 2,300 ms, and the fourth begins at 2,550 ms.
+            while schedule.pop_due(at(1_700)).is_some() {}
+            assert!(schedule.hit(1, Holder::RequestHandler, at(1_700)).is_some());
+            assert_eq!(schedule.pop_due(at(2_000)), Some(1));
+            assert!(schedule.pop_paused(at(2_299)).is_empty());
+            assert_eq!(schedule.pop_paused(at(2_300)), [1]);
+            assert_eq!(schedule.hit(2, Holder::RequestHandler, at(2_400)), None);
+            assert_eq!(schedule.pop_due(at(2_549)), None);
+            assert_eq!(schedule.pop_due(at(2_550)), Some(1));
         }
     }
 
@@ -308,10 +338,10 @@ mod tests {
     fn a_rare_site_is_held_at_every_hit() {
         let process = Process {
             sites: 3,
-            interval_ms: 1_000,
+            interval_ms: 2_000,
             ..BUSY
         };
-        assert_eq!(process.holds().len() as u64, 3 * SECONDS);
+        assert_eq!(process.holds().len() as u64, 3 * SECONDS / 2);
     }
 
     #[test]

@@ -45,7 +45,13 @@ impl Tracee {
     pub(super) fn set_due_sites(&mut self) {
         let now = Instant::now();
         for (id, armed) in &mut self.arms {
-            while let Some(site) = armed.delays.as_mut().and_then(|delays| delays.pop_due(now)) {
+            let Some(delays) = &mut armed.delays else {
+                continue;
+            };
+            for site in delays.pop_paused(now) {
+                self.points.remove_at(*id, site, &self.memory);
+            }
+            while let Some(site) = delays.pop_due(now) {
                 // It fails only if the process is gone.
                 let _ = self.points.add(*id, &[site], false, &self.memory);
             }
@@ -90,7 +96,7 @@ impl Tracee {
             for (tid, hold) in ended {
                 let armed = self.arms.get_mut(&hold.arm);
                 if let Some(delays) = armed.and_then(|armed| armed.delays.as_mut()) {
-                    delays.release(Instant::now());
+                    delays.release();
                 }
                 // The CPU clock reads zero after the process has exited.
                 let others = cpu.saturating_sub(hold.cpu);

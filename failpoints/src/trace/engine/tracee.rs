@@ -14,6 +14,7 @@ use super::thread::Thread;
 use super::{paths, thread};
 use crate::helper::{Message, Request};
 use crate::pattern::Pattern;
+use crate::recording::monotonic_ns;
 use crate::trace::wire::{Notice, OriginalBytes, Rejection, TracerRequest};
 use crate::trace::{Act, Arm, ArmId, Delays, Edge, Event, Point, ReleasedBy};
 
@@ -50,7 +51,8 @@ impl ArmedFault {
     }
 
     fn of_delays(addresses: Vec<u64>, delays: Delays) -> Self {
-        let schedule = DelaySchedule::new(delays, &addresses, Instant::now());
+        let uptime = Duration::from_nanos(monotonic_ns());
+        let schedule = DelaySchedule::new(delays, &addresses, Instant::now(), uptime);
         let point = Point::Code {
             addresses,
             entry: false,
