@@ -35,7 +35,7 @@ const SAVINGS_MAX: Duration = Duration::from_millis(250);
 const ROUND: Duration = Duration::from_millis(600);
 
 /// For how long the process is undisturbed after the last hold of a round.
-const PAUSE: Duration = Duration::from_millis(200);
+const UNDISTURBED: Duration = Duration::from_millis(200);
 
 /// A request's handler is held this many times as long as other goroutines, if the two can be told apart. It delays only its
 /// own request, and often races with a whole write. A loop delays all requests, and mostly races with a quick read.
@@ -63,7 +63,7 @@ pub(super) struct DelaySchedule {
     goroutines_paid_at: BTreeMap<u64, Instant>,
     /// A time at which the rounds of all processes begin.
     epoch: Instant,
-    /// When the next pause begins. `None` if there was no hit since the last one.
+    /// When the next pause begins. `None` if this round has had no hit.
     pause_due: Option<Instant>,
     paused_until: Instant,
     /// The code at all sites, including the resting ones.
@@ -122,15 +122,10 @@ impl DelaySchedule {
 
     /// Returns the sites whose breakpoints are to be removed now, because a pause begins.
     pub(super) fn pop_paused(&mut self, now: Instant) -> Vec<u64> {
-        if self.pause_due.take_if(|due| *due <= now).is_none() {
+        let Some(start) = self.pause_due.take_if(|due| *due <= now) else {
             return Vec::new();
-        }
-        let start = self.round_start(now);
-        if now < start + ROUND {
-            // The time of the pause has passed.
-            return Vec::new();
-        }
-        self.paused_until = start + period(&self.settings);
+        };
+        self.paused_until = start + pause(&self.settings);
         let set = self.set_since.keys().copied();
         let sites: Vec<_> = set.filter(|site| self.reached.contains(site)).collect();
         let due = self.paused_until;
@@ -146,15 +141,14 @@ impl DelaySchedule {
                 self.set_since.entry(site).or_insert(now);
                 return Some(site);
             }
-            self.postpone(site);
+            self.postpone(site, now);
         }
         None
     }
 
     /// Lets a site keep its turn for the next round.
-    fn postpone(&mut self, site: u64) {
-        let due = self.paused_until + ROUND.mul_f64(self.rng.fraction());
-        self.resting.insert((due, site));
+    fn postpone(&mut self, site: u64, now: Instant) {
+        self.resting.insert((now + pause(&self.settings), site));
     }
 
     /// Lets a site rest. Returns how long to hold the thread that hit it, if the limits allow a hold.
@@ -162,13 +156,12 @@ impl DelaySchedule {
         let since = self.set_since.remove(&site)?;
         self.reached.insert(site);
         if now < self.paused_until {
-            self.postpone(site);
+            self.postpone(site, now);
             return None;
         }
-        if self.pause_due.is_none() {
-            let end = self.round_start(now) + ROUND;
-            let next_end = end + period(&self.settings);
-            self.pause_due = Some(if now < end { end } else { next_end });
+        let round_end = self.round_start(now) + ROUND;
+        if now < round_end {
+            self.pause_due = Some(round_end);
         }
         let longest = match holder {
             Holder::RequestHandler => self.settings.longest,
@@ -208,7 +201,12 @@ impl DelaySchedule {
 
 /// The time from the start of one round to that of the next.
 fn period(settings: &Delays) -> Duration {
-    ROUND + settings.longest + PAUSE
+    ROUND + pause(settings)
+}
+
+/// The time between two rounds, in which the last holds end.
+fn pause(settings: &Delays) -> Duration {
+    settings.longest + UNDISTURBED
 }
 
 fn remainder(time: Duration, period: Duration) -> Duration {
@@ -338,10 +336,10 @@ mod tests {
     fn a_rare_site_is_held_at_every_hit() {
         let process = Process {
             sites: 3,
-            interval_ms: 2_000,
+            interval_ms: 1_000,
             ..BUSY
         };
-        assert_eq!(process.holds().len() as u64, 3 * SECONDS / 2);
+        assert_eq!(process.holds().len() as u64, 3 * SECONDS);
     }
 
     #[test]
