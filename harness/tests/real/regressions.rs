@@ -188,10 +188,13 @@ fn a_skipped_cell_does_not_hide_a_bug_that_cannot_be_planted() {
 fn a_token_that_outlives_its_password_fails_the_job() {
     let gauntlet = Gauntlet::new();
     write_build_without(&gauntlet, "auth.(*tokenSimple).invalidateUser");
+    // A request that overlaps the change is rejected for its auth revision, and the client would then log in again.
     write_scenario(
         &gauntlet,
         "step = [
-          { do = 'request', when = { writes = 2 }, target = 'm1', call = 'Auth/UserChangePassword', request = { name = 'bob', password = 'correct horse of bob' } },
+          { do = 'clients_pause', when = { writes = 2 } },
+          { do = 'request', target = 'm1', call = 'Auth/UserChangePassword', request = { name = 'bob', password = 'correct horse of bob' } },
+          { do = 'clients_resume' },
           { do = 'sleep', when = { writes = 4 } },
         ]
         cluster.members = 1
