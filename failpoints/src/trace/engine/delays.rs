@@ -314,6 +314,23 @@ mod tests {
     }
 
     #[test]
+    fn a_process_is_undisturbed_for_part_of_the_time_whatever_its_budget() {
+        let mut process = BUSY;
+        process.settings.budget_percent = 600;
+        let holds = process.holds();
+        let mut disturbed_until = holds[0].time.start;
+        let mut undisturbed = Duration::ZERO;
+        for Hold { time, .. } in holds {
+            undisturbed += time.start.saturating_duration_since(disturbed_until);
+            disturbed_until = disturbed_until.max(time.end);
+        }
+        assert!(
+            (23..=30).contains(&undisturbed.as_secs()),
+            "{undisturbed:?}"
+        );
+    }
+
+    #[test]
     fn processes_pause_at_the_same_time_without_breakpoints_at_reached_sites() {
         let boot = Instant::now();
         let at = |millis| boot + Duration::from_millis(millis);
