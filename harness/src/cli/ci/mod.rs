@@ -310,7 +310,7 @@ const LONG_MS: u64 = 180_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum SuiteName {
-    /// For every change; takes about three minutes.
+    /// For every change; takes about five minutes on two cores.
     Smoke,
     /// Every scenario except the slowest, states-* and overlap-*, and a crash at each stage.
     Full,
