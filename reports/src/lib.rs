@@ -84,7 +84,9 @@ pub use story::{
 };
 #[doc(hidden)]
 pub use story::{DatabaseEvidence, WrongWrite, is_divergence};
-pub use terminal::{detailed_text, steps_text, terminal_text, terminal_text_before};
+pub use terminal::{
+    detailed_text, steps_text, terminal_text, terminal_text_before, violation_text,
+};
 pub use text::{Text, fit_list, wrap, wrap_words};
 pub use witness::{checks_text, witness_text};
 

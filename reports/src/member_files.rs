@@ -1,5 +1,7 @@
 //! The parts of the members' logs and data directories that a report shows.
 
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
 
 /// What the harness read from `members/` of a run directory. Secrets are already removed, but the text is unescaped.
@@ -149,4 +151,10 @@ pub struct StackFrame {
     pub function: String,
     /// The source file and line.
     pub location: String,
+}
+
+impl fmt::Display for StackFrame {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ({})", self.function, self.location)
+    }
 }

@@ -11,6 +11,7 @@ use crate::text::{Text, TextStyle, shorten};
 use crate::{Context, Proof, RaftStates, Story, clock, test_result};
 
 const TERMINAL: usize = 80;
+const ISSUE_WIDTH: usize = 100;
 /// Of 24 rows, this leaves one each for the command, its conclusion and the next prompt.
 const ROWS_MAX: usize = 21;
 
@@ -105,6 +106,14 @@ fn fit<'s>(story: &'s Story, report: &str, again: &str, rows_max: usize) -> Text
 #[doc(hidden)]
 pub fn detailed_text<'s>(story: &'s Story, report: &str, again: &str) -> Text<'s> {
     render(story, report, again, &Limits::DETAILED)
+}
+
+/// What went wrong, for an issue: the detailed summary without the rows about the plan.
+#[doc(hidden)]
+pub fn violation_text(story: &Story) -> String {
+    let mut text = Text::of(story, ISSUE_WIDTH);
+    write_story(&mut text, story, &Limits::DETAILED);
+    text.text(false)
 }
 
 /// A terminal wraps a long path.
@@ -220,11 +229,13 @@ pub(crate) fn write_story(text: &mut Text<'_>, story: &Story, limits: &Limits) {
         limits.separate(text);
         text.summary((TextStyle::Plain, "  "), &about, &TextStyle::Plain);
     }
-    for frame in story.context.iter().flat_map(Context::top_frames) {
-        text.paragraph(
-            "    ",
-            &format!("in {} ({})", frame.function, frame.location),
-        );
+    let frames = if limits.is_detailed {
+        &story.guarantees.frames
+    } else {
+        story.top_frames()
+    };
+    for frame in frames {
+        text.paragraph("    ", &format!("in {frame}"));
     }
     let raft = if text.is_whole() {
         story.raft.as_ref()

@@ -227,20 +227,14 @@ pub fn find(name_or_path: &str) -> Result<Scenario, Error> {
     })
 }
 
-/// Suggests the scenarios of the bug with this ID, or else those with a similar name or with this word in their name.
+/// Suggests the scenarios with a similar name or with this word in their name.
 fn suggest_scenarios(name: &str, known: &[&str]) -> String {
     const SUGGESTIONS_MAX: usize = 4;
-    let of_bug = crate::bugs::record()
-        .iter()
-        .filter(|bug| bug.id == name.trim_start_matches('#'))
-        .flat_map(|bug| &bug.scenarios)
-        .map(String::as_str);
     let with_word = known
         .iter()
         .copied()
         .filter(|known| known.split('-').any(|word| word == name));
     let hints = [
-        did_you_mean(of_bug.take(SUGGESTIONS_MAX)),
         nearest(name, known),
         did_you_mean(with_word.take(SUGGESTIONS_MAX)),
     ];

@@ -7,6 +7,7 @@
 use std::fmt;
 
 use super::crash_report::{find_log_line, starts_report};
+use super::go_trace::{Frame, parse_frames};
 
 const HEADER: &str = "WARNING: DATA RACE";
 const LAST_LINE: &str = "==================";
@@ -52,57 +53,22 @@ pub fn join_races(lines: impl Iterator<Item = String>) -> impl Iterator<Item = S
     })
 }
 
-/// A call in a stack.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Frame<'a> {
-    /// The function, with its import path.
-    function: &'a str,
-    /// The file's name and the line's number.
-    location: &'a str,
-}
-
-impl Frame<'_> {
-    fn name(&self) -> &str {
-        self.function.rsplit('/').next().unwrap_or(self.function)
-    }
-
-    /// Go's rule: the first element of any other import path has a dot.
-    fn is_standard_library(&self) -> bool {
-        let first = self.function.split_once('/');
-        first.is_none_or(|(first, _)| !first.contains('.'))
-    }
-}
-
-impl fmt::Display for Frame<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ({})", self.name(), self.location)
-    }
-}
-
 /// One of the two accesses of a data race.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Access<'a> {
+pub struct Access {
     /// `read` or `write`.
     pub kind: &'static str,
     /// The stack, innermost call first. It omits Go's standard library, unless it has nothing else.
-    pub frames: Vec<Frame<'a>>,
+    pub frames: Vec<Frame>,
 }
 
-impl<'a> Access<'a> {
-    fn parse(paragraph: &'a str) -> Option<Self> {
+impl Access {
+    fn parse(paragraph: &str) -> Option<Self> {
         let mut lines = paragraph.lines().skip_while(|line| starts_race(line));
         let (kind, _) = lines.next()?.split_once(" at 0x")?;
         let is_write = kind.to_lowercase().ends_with("write");
-        let mut frames = Vec::new();
-        while let (Some(function), Some(location)) = (lines.next(), lines.next()) {
-            let location = location.rsplit('/').next().unwrap_or(location);
-            frames.push(Frame {
-                function: function.trim().trim_end_matches("()"),
-                location: location.split_whitespace().next().unwrap_or_default(),
-            });
-        }
+        let mut frames = parse_frames(lines);
         if !frames.iter().all(Frame::is_standard_library) {
             frames.retain(|frame| !frame.is_standard_library());
         }
@@ -114,12 +80,12 @@ impl<'a> Access<'a> {
 }
 
 /// The alternate form has the function's file and line.
-impl fmt::Display for Access<'_> {
+impl fmt::Display for Access {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "a {} in ", self.kind)?;
         match self.frames.first() {
             Some(frame) if f.alternate() => frame.fmt(f),
-            Some(frame) => f.write_str(frame.name()),
+            Some(frame) => f.write_str(frame.symbol()),
             None => f.write_str("an unknown function"),
         }
     }
@@ -127,7 +93,7 @@ impl fmt::Display for Access<'_> {
 
 /// The accesses of a report, with a read first. Their order does not depend on which of them came first. There are fewer
 /// than two if the report was cut short, or if a release of gauntlet recorded only its first line.
-pub fn accesses(report: &str) -> Vec<Access<'_>> {
+pub fn accesses(report: &str) -> Vec<Access> {
     let paragraphs = report.split("\n\n");
     let mut accesses: Vec<_> = paragraphs.filter_map(Access::parse).take(2).collect();
     accesses.sort_by_cached_key(ToString::to_string);

@@ -41,6 +41,8 @@ mod effects;
 mod ended;
 mod fault_action;
 mod file;
+#[doc(hidden)]
+pub mod go_trace;
 mod large;
 pub mod limits;
 mod locks;

@@ -38,13 +38,15 @@ pub(crate) use self::locks::CarriedLocks;
 pub(crate) use self::permitted::may_forbid_only_reads;
 pub(crate) use self::process_stays_up::describe_status;
 #[doc(hidden)]
-pub use self::process_stays_up::{fatal_message, site as crash_site, starts_stack};
+pub use self::process_stays_up::{crash_frames, fatal_message, site as crash_site};
 #[doc(hidden)]
 pub use self::recovers::crash_message;
 #[doc(hidden)]
 pub use self::refused_has_no_effect::writes_applied_despite_alarm;
 pub(crate) use self::request_kinds::find_untested_requests;
 pub(crate) use self::watch::CarriedWatches;
+#[doc(hidden)]
+pub use crate::history::go_trace::starts_stack;
 use crate::run::{Requests, Run, State};
 pub use crate::verdict::Guarantee;
 use crate::verdict::{CheckReport, FINDINGS_MAX, Verdict};

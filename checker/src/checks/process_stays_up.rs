@@ -17,8 +17,8 @@ use std::collections::HashSet;
 
 use super::allowed::{self, SHUTDOWN_NS};
 use super::findings::{Findings, Rule};
-use crate::history::crash_report::{is_log_line, starts_report};
 use crate::history::data_race::{accesses, race_message, starts_race};
+use crate::history::go_trace::{Frame, crash_traces, identifying_frames};
 use crate::history::words::{and, count, moment};
 use crate::history::{
     Cause, ExitObstacle, FaultRecord, How, LogLine, NoExit, ObservationRecord, Phase, ProcessEvent,
@@ -390,14 +390,18 @@ fn excused(event: &ProcessEvent, cause: &Cause) -> Option<Finding> {
     Some(crash.about(&[&event.member]).seen(event.at))
 }
 
+fn fatal_lines_of<'a>(exit: &ProcessEvent, lines: &[&'a LogLine]) -> Vec<&'a str> {
+    lines
+        .iter()
+        .filter(|line| line.member == exit.member && near(line.at, exit.at))
+        .filter(|line| line.pid.is_none_or(|pid| pid == exit.pid))
+        .map(|line| line.line.as_str())
+        .collect()
+}
+
 fn unplanned_exit(event: &ProcessEvent, lines: &[&LogLine]) -> Finding {
     let how = how_it_ended(event);
-    let fatal: Vec<_> = lines
-        .iter()
-        .filter(|line| line.member == event.member && near(line.at, event.at))
-        .filter(|line| line.pid.is_none_or(|pid| pid == event.pid))
-        .map(|line| line.line.as_str())
-        .collect();
+    let fatal = fatal_lines_of(event, lines);
     let panic = event.last_lines.iter().find(|line| is_panic_line(line));
     let logged = panic.or(event.last_lines.last()).map(String::as_str);
     let cause = fatal.first().copied().or(logged);
@@ -450,50 +454,40 @@ pub(super) fn set_site<'a>(
         !facts.site.is_empty() && site(lines.take(shallow)).is_empty();
 }
 
-/// Whether a line is the header of the stack trace of a Go program's running goroutine.
-#[doc(hidden)]
-pub fn starts_stack(line: &str) -> bool {
-    line.starts_with("goroutine ") && line.contains("[running") && line.ends_with("]:")
-}
-
 /// The two innermost etcd functions of the first stack trace in these lines.
 #[doc(hidden)]
 pub fn site<'a>(lines: impl Iterator<Item = &'a str>) -> String {
-    let mut frames = Vec::new();
-    let mut in_report = false;
-    let mut in_stack = false;
-    for line in lines {
-        in_report |= starts_report(line);
-        // Other goroutines go on logging while the runtime prints its report.
-        if in_report && is_log_line(line) {
-            if in_stack {
-                break;
-            }
-            continue;
+    let traces = crash_traces(lines);
+    let own = traces.iter().flatten().filter(|frame| frame.is_in_etcd());
+    // The scheduler only re-raises panics.
+    let symbols = own
+        .map(Frame::symbol)
+        .filter(|symbol| !symbol.starts_with("schedule."));
+    symbols.take(2).collect::<Vec<_>>().join(" < ")
+}
+
+/// The frames that identify the crash or the fatal line of a finding of this check. Empty if it left no trace.
+#[doc(hidden)]
+pub fn crash_frames(run: &Run<'_>, finding: &Finding) -> Vec<Frame> {
+    let is_reported =
+        |member: &String, at| finding.at == Some(at) && finding.members.contains(member);
+    let mut fatal: Vec<_> = run.fatal_lines().collect();
+    fatal.retain(|line| !starts_race(&line.line));
+    let mut exits = run.all_processes();
+    let lines: Vec<_> = match exits.find(|exit| is_reported(&exit.member, exit.at)) {
+        Some(exit) => {
+            let last_lines = exit.last_lines.iter().map(String::as_str);
+            let fatal = fatal_lines_of(exit, &fatal);
+            fatal.into_iter().chain(last_lines).collect()
         }
-        let fields = serde_json::from_str::<serde_json::Value>(line).unwrap_or_default();
-        if let Some(stack) = fields["stacktrace"].as_str() {
-            frames.extend(stack.lines().map(str::to_owned));
-        } else if in_stack && line.is_empty() {
-            break;
-        } else if in_stack {
-            frames.push(line.to_owned());
+        None => {
+            let own = fatal
+                .iter()
+                .filter(|line| is_reported(&line.member, line.at));
+            own.map(|line| line.line.as_str()).collect()
         }
-        in_stack |= starts_stack(line);
-    }
-    let own = frames.iter().filter_map(|frame| {
-        let (_, name) = frame
-            .split_once("/etcd/")
-            .filter(|_| !frame.starts_with('\t'))?;
-        let name = name
-            .rsplit_once('(')
-            .filter(|(_, rest)| !rest.starts_with('*'));
-        let name = name.map_or(frame.as_str(), |(name, _)| name);
-        let name = name.rsplit('/').next().unwrap_or(name);
-        // The scheduler only re-raises panics.
-        (!name.starts_with("schedule.")).then_some(name)
-    });
-    own.take(2).collect::<Vec<_>>().join(" < ")
+    };
+    identifying_frames(crash_traces(lines))
 }
 
 fn logged(line: &LogLine) -> Finding {

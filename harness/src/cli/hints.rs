@@ -9,6 +9,8 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use reports::quoted;
 use runner::run::archive::without_archive_suffix;
 use runner::subject::EMBEDDED;
+use scenarios::bugs::{self, Bug};
+use scenarios::combination::{nemeses, workloads};
 use scenarios::plan::Plan;
 
 /// Flags and commands of Jepsen's tests, each with gauntlet's equivalent.
@@ -49,10 +51,64 @@ const JEPSEN_SPELLINGS: [(&str, &str); 13] = [
     ("analyze", "gauntlet check PATH"),
 ];
 
+/// What a word means to gauntlet, and a command that uses it.
+struct Meaning {
+    what: &'static str,
+    command: String,
+}
+
+impl Meaning {
+    fn of(name: &str) -> Option<Self> {
+        let is_path = name.contains('/') || name.ends_with(".toml");
+        let (what, arguments) = if super::ci::is_suite(name) {
+            ("a suite", format!("ci --suite {name}"))
+        } else if !is_path && scenarios::find(name).is_ok() {
+            ("a scenario", format!("run {}", quoted(name)))
+        } else if nemeses().iter().any(|nemesis| nemesis.name == name) {
+            ("a nemesis", format!("run --nemesis {name}"))
+        } else if workloads().iter().any(|workload| workload.name == name) {
+            (
+                "a workload",
+                format!("run --nemesis kill --workload {name}"),
+            )
+        } else {
+            let bug = find_bug(name)?;
+            let arguments = match bug.shown_by() {
+                Some(scenario) => format!("run {scenario} --store PATH"),
+                None => format!("list {}", quoted(&bug.id)),
+            };
+            ("a known bug", arguments)
+        };
+        Some(Self {
+            what,
+            command: format!("gauntlet {arguments}"),
+        })
+    }
+
+    fn tip(name: &str) -> Option<String> {
+        let Self { what, command } = Self::of(name)?;
+        Some(format!("{name} is {what}: run {command}"))
+    }
+}
+
+/// Accepts an ID in the forms `14685`, `#14685` and `etcd#14685`, and the URL of an issue or a pull request.
+fn find_bug(name: &str) -> Option<&'static Bug> {
+    let id = if name.starts_with("https://") {
+        name.trim_end_matches('/').rsplit('/').next()?
+    } else {
+        name.rsplit('#').next()?
+    };
+    let mut bugs = bugs::record().iter();
+    bugs.find(|bug| bug.id.trim_start_matches("PR ") == id)
+}
+
 /// Says what an argument is instead of a scenario, and where to pass it.
 pub(super) fn for_scenario(name: &str) -> Option<String> {
-    let hint = if super::ci::is_suite(name) {
-        format!("{name} is a suite, not a scenario: run gauntlet ci --suite {name}")
+    let hint = if let Some(meaning) = Meaning::of(name) {
+        format!(
+            "{name} is {}, not a scenario: run {}",
+            meaning.what, meaning.command
+        )
     } else if name.parse::<u32>().is_ok_and(|number| number <= 5_000) {
         // The IDs of bugs are larger.
         format!("no scenario {name:?}; did you mean --crash-states={name}?")
@@ -68,11 +124,12 @@ pub(super) fn for_scenario(name: &str) -> Option<String> {
     Some(printable(&hint))
 }
 
-/// Adds a tip if a scenario is in the place of the command, or a store lacks its flag.
+/// Adds a tip if a word belongs to another command or flag, or a store lacks its flag.
 pub(super) fn add_tip(error: &mut clap::Error, cli: &clap::Command) {
     if let Some(tip) = tip(error, cli) {
         let tips = ContextValue::StyledStrs(vec![printable(&tip).into()]);
         error.remove(ContextKind::SuggestedArg);
+        error.remove(ContextKind::SuggestedSubcommand);
         error.insert(ContextKind::Suggested, tips);
     }
 }
@@ -89,13 +146,11 @@ fn tip(error: &clap::Error, cli: &clap::Command) -> Option<String> {
         ErrorKind::MissingRequiredArgument if rejected.starts_with("--nemesis") => {
             Some("add a fault, such as --nemesis kill; without faults, use gauntlet run steady --set traffic.profile=NAME, such as lists".into())
         }
-        ErrorKind::InvalidSubcommand => {
-            let name = error.get(ContextKind::InvalidSubcommand)?.to_string();
-            scenarios::find(&name).ok()?;
-            Some(format!(
-                "to run that scenario, use gauntlet run {}",
-                quoted(&name)
-            ))
+        ErrorKind::InvalidSubcommand => Meaning::tip(&rejected),
+        ErrorKind::InvalidValue | ErrorKind::ValueValidation
+            if ["--suite", "--nemesis", "--workload"].iter().any(|flag| rejected.starts_with(flag)) =>
+        {
+            Meaning::tip(&error.get(ContextKind::InvalidValue)?.to_string())
         }
         ErrorKind::UnknownArgument => {
             let verb = std::env::args_os()

@@ -42,12 +42,17 @@ pub(super) fn preceding_events(story: &Story) -> Markup {
         .events
         .iter()
         .filter(|event| {
-            event.at < context.at && event.level.is_none() && event.relevance < Relevance::Routine
+            // A log entry counts if it marks a large change of state, such as an installed snapshot.
+            let is_telling = match event.level {
+                None => event.relevance < Relevance::Routine,
+                Some(level) => level == LogLevel::Info && event.relevance <= Relevance::Distinctive,
+            };
+            event.at < context.at && is_telling
         })
         .take(EVENTS_MAX)
         .collect();
     events.sort_by_key(|event| event.at);
-    let frames = context.top_frames();
+    let frames = story.top_frames();
     html! {
         div.context {
             ol {
@@ -55,7 +60,7 @@ pub(super) fn preceding_events(story: &Story) -> Markup {
                 (symptom(context))
             }
             @if !frames.is_empty() {
-                pre tabindex="0" { @for frame in &frames { (clip(&frame.function)) "  " (clip(&frame.location)) "\n" } }
+                pre tabindex="0" { @for frame in frames { (clip(&frame.function)) "  " (clip(&frame.location)) "\n" } }
             } @else if let Some(panic) = context.panics.first() { (trace(panic)) }
         }
     }

@@ -8,9 +8,9 @@ use scenarios::plan::{Act, Action, Plan, StoreKind};
 use super::{context, crash_states, describe, proof};
 use crate::recorded::Recorded;
 use crate::story::{RaftStates, Story, own_doing};
-use crate::terminal::{Limits, write_story};
+use crate::terminal::violation_text;
 use crate::text::fit_list;
-use crate::{Text, clip, clock, document};
+use crate::{clip, clock, document};
 
 /// A headline with more characters than this uses a smaller font.
 const LONG: usize = 55;
@@ -204,12 +204,10 @@ fn alters_code(plan: &Plan) -> bool {
 
 /// The command and the terminal's summary, as Markdown. Indentation keeps a store's text from becoming markup.
 fn issue_body(recorded: &Recorded<'_>, story: &Story) -> String {
-    let mut summary = Text::of(story, 100);
-    write_story(&mut summary, story, &Limits::DETAILED);
     format!(
         "### How to reproduce it\n\n{}.\n\n    {}\n\n### What happened\n\n    {}",
         describe_run(recorded, story),
         printable(&rerun_command(recorded, story)),
-        summary.text(false).replace('\n', "\n    ")
+        violation_text(story).replace('\n', "\n    ")
     )
 }

@@ -7,9 +7,7 @@ use checker::history::words::{and, count, printable, range, verb};
 use checker::history::{self, AuthRequest, ProcessEvent};
 use checker::known::{KnownBug, fixed};
 use checker::run::released;
-use checker::verdict::{
-    CheckReport, Exit, Finding, FindingKind, Guarantee, Judgement, Verdict, constant_words,
-};
+use checker::verdict::{CheckReport, Exit, Finding, FindingKind, Guarantee, Judgement, Verdict};
 use scenarios::bugs;
 
 use super::guarantees::violations;
@@ -18,7 +16,7 @@ use super::proof::user_of;
 use super::requests::SHORT;
 use super::sentence::{changed, has_corrupt_alarm, leading};
 use super::violation::{Violation, is_different_data, precedes_final_reads};
-use super::{Bug, Proof, Story, event, is_word_at};
+use super::{Bug, Proof, Story, event, is_word_at, panics};
 use crate::crash_states::first_wrong_rows;
 use crate::focus;
 use crate::recorded::Recorded;
@@ -57,6 +55,7 @@ pub(super) fn explain(
         sentences.extend(refused_start(recorded, violation));
         sentences.extend(locate(recorded, violation, story));
         sentences.extend(details(recorded, violation));
+        sentences.extend(describe_members_alike(violation));
         sentences.extend(alterations(recorded));
     }
     if let Some(bug) = known_bug(recorded.report.judgement) {
@@ -178,6 +177,28 @@ fn details(recorded: &Recorded<'_>, violation: &Violation<'_>) -> Vec<String> {
     sentences
 }
 
+/// Names the other members that broke the same rule, if the headline does not.
+fn describe_members_alike(violation: &Violation<'_>) -> Option<String> {
+    use Guarantee as G;
+    let Violation { check, finding, .. } = violation;
+    // The findings of the other guarantees also cite sound members.
+    let is_about_one_member = matches!(
+        check.guarantee,
+        G::Lease | G::Locks | G::Permitted | G::Serializable | G::Errors | G::Headers
+    );
+    if !is_about_one_member || violation.leader.is_some() {
+        return None;
+    }
+    let alike = check.findings.iter().filter(|other| {
+        other.kind == finding.kind && other.issue == finding.issue && other.members.len() == 1
+    });
+    let others: BTreeSet<_> = alike
+        .flat_map(|other| &other.members)
+        .filter(|member| !finding.members.contains(member))
+        .collect();
+    (!others.is_empty()).then(|| format!("The same was seen on {}.", and(others)))
+}
+
 fn describe_revisions(finding: &Finding) -> Option<String> {
     let (FindingKind::Revision, [own, usual], [_, ..]) = (
         finding.finding_kind()?,
@@ -290,7 +311,8 @@ fn describe_other_exits(
                 && finding.members.contains(&exit.member)
         })
     };
-    let mut named = BTreeSet::from_iter(&leading.members);
+    let mut named: BTreeSet<_> = leading.members.iter().collect();
+    named.extend(panics::members_alike(recorded, check, leading));
     let exits = recorded.unplanned_ends().filter(is_violation);
     let others = exits.filter(|exit| named.insert(&exit.member)).map(|exit| {
         let (member, at) = (&exit.member, clock::moment(exit.at));
@@ -443,13 +465,10 @@ pub(super) fn identify(report: &Report<'_>, violation: &Violation<'_>) -> String
         return check.guarantee.to_string();
     }
     let kind = finding.finding_kind().map_or("", FindingKind::name);
-    format!(
-        "{} {kind} {}",
-        check.guarantee,
-        constant_words(&finding.says)
-    )
-    .trim_end()
-    .to_owned()
+    let identity = panics::identify(&violation.frames, finding);
+    format!("{} {kind} {identity}", check.guarantee)
+        .trim_end()
+        .to_owned()
 }
 
 /// The bugs that the tested store should no longer have, and whose evidence the headline's new violation has.

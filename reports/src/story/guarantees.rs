@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use super::observed;
 use super::{Crash, DatabaseEvidence, FailedStep, Proof, Story, crashes, failed_steps, sentence};
 use crate::faults::{locations, required_stages};
-use crate::grouped;
 use crate::recorded::Recorded;
+use crate::{StackFrame, grouped};
 
 pub(crate) const NOT_LINEARIZABLE: &str = "The history is not linearizable.";
 
@@ -43,6 +43,9 @@ pub struct Guarantees {
     /// Equal for the violations that probably have the same cause.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) failure: String,
+    /// If the headline is about a panic, the frames that identify it, innermost first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub frames: Vec<StackFrame>,
     /// Whether members were switched to another release. [`Story::store`] then names both.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) changed_release: bool,

@@ -31,6 +31,7 @@ mod guarantees;
 pub(crate) mod imported;
 mod observed;
 pub(crate) mod own_doing;
+mod panics;
 mod proof;
 mod raft;
 mod recent_faults;
@@ -192,6 +193,7 @@ impl Story {
         if let Some(violation) = Violation::of(&recorded, databases) {
             let logs = files.map_or(&[][..], |files| &files.logs);
             story.sentence = sentence::broken(&recorded, &violation);
+            story.guarantees.frames = panics::shorten(&violation.frames);
             about::explain(&mut story, &recorded, &violation, logs);
             let trigger = story.guarantees.trigger.as_ref();
             story.guarantees.landed = recent_faults::describe(&recorded, &violation, trigger);

@@ -357,7 +357,13 @@ fn cited(
             && field != "lease",
         user: guarantee == Guarantee::Permitted,
         lease: field == "lease" || field == "lease_id",
-        count: kind == Some(FindingKind::Count),
+        field: match kind {
+            Some(FindingKind::Count) => "count",
+            Some(FindingKind::More) => "more",
+            Some(FindingKind::Deleted) => "deleted",
+            Some(FindingKind::Branch) => "succeeded",
+            _ => field,
+        },
     };
     let mut requests: Vec<_> = ops.iter().map(|op| of_op(op, focus)).collect();
     let wrong = wrong_response(guarantee, finding, blame, &ops);
@@ -448,7 +454,9 @@ fn lead(recorded: &Recorded<'_>, guarantee: Guarantee, finding: &Finding) -> Str
     }
     let kind = finding.finding_kind();
     let lead = match guarantee {
-        Guarantee::Linearizable if kind == Some(FindingKind::Previous) => {
+        Guarantee::Linearizable
+            if kind == Some(FindingKind::Previous) && finding.rule().is_empty() =>
+        {
             "A write must return the value that its key had just before it."
         }
         Guarantee::Durable if kind == Some(FindingKind::Lost) => {
@@ -471,9 +479,6 @@ fn lead(recorded: &Recorded<'_>, guarantee: Guarantee, finding: &Finding) -> Str
             }
             Some(FindingKind::RenewedWhenGone | FindingKind::ShownWhenGone) => {
                 "The lease was gone and not granted again, yet a later request found it alive."
-            }
-            Some(FindingKind::UntrueTimeLeft) => {
-                "A lease's remaining time must fit its TTL and its last renewal."
             }
             _ => return printable(finding.rule()),
         },

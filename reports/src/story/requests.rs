@@ -1,9 +1,10 @@
 //! Describes a request and its response in a few words.
 
-use checker::history::words::{Detail, printable, range, request};
+use checker::history::words::{Detail, and, printable, range, request};
 use checker::history::{
     self, Bytes, ClusterRequest, ErrorOrigin, KeyValue, MaintenanceRequest, Member, Outcome,
-    PutRequest, PutResponse, Response, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
+    PutRequest, PutResponse, RangeResponse, Response, TxnOp, TxnOpResponse, TxnRequest,
+    TxnResponse,
 };
 use checker::run::Op;
 
@@ -26,8 +27,8 @@ pub(super) struct Focus<'a> {
     /// Whether to show the revision at which a read value was set.
     pub(super) mod_revision: bool,
     pub(super) lease: bool,
-    /// Whether to show a range's count in place of its keys.
-    pub(super) count: bool,
+    /// The field of the response that is wrong, if it is known. It is shown in place of the others.
+    pub(super) field: &'a str,
     /// Whether to show the previous value that a put returned.
     pub(super) previous: bool,
     /// Whether to name the sender by its user.
@@ -49,6 +50,14 @@ pub(super) fn sender(op: &Op<'_>, focus: Focus<'_>) -> String {
 pub(super) fn describe(op: &Op<'_>, focus: Focus<'_>) -> String {
     let who = sender(op, focus);
     let (asked, answer_text) = match (op.request, op.response()) {
+        (_, Some(Response::Txn(answer))) if focus.field == "succeeded" => {
+            let branch = if answer.succeeded {
+                "success"
+            } else {
+                "failure"
+            };
+            return format!("{who}'s transaction takes the {branch} branch");
+        }
         (history::Request::Txn(txn), Some(Response::Txn(answer))) => of_txn(txn, answer, focus),
         (history::Request::Txn(txn), None) => (changes(&txn.success, focus), describe_failure(op)),
         (_, Some(response)) => (verb(op.request, focus), describe_response(response, focus)),
@@ -127,8 +136,15 @@ fn verb(asked: &history::Request, focus: Focus<'_>) -> String {
 
 fn describe_response(response: &Response, focus: Focus<'_>) -> String {
     match response {
-        Response::Range(answer) if focus.count => format!("the count is {}", answer.count),
-        Response::Range(answer) => describe_read(&answer.kvs, focus),
+        Response::Range(answer) => describe_range(answer, focus),
+        Response::Delete(answer) if focus.field == "deleted" => {
+            format!("the count is {}", answer.deleted)
+        }
+        Response::LeaseGrant { ttl, .. } if focus.field == "ttl" => format!("granted for {ttl} s"),
+        Response::LeaseTimeToLive { granted_ttl, .. } if focus.field == "granted_ttl" => {
+            format!("granted for {granted_ttl} s")
+        }
+        Response::LeaseTimeToLive { keys, .. } if focus.field == "keys" => list_keys(keys),
         Response::Put(PutResponse {
             prev_kv: Some(before),
             ..
@@ -157,6 +173,30 @@ fn describe_response(response: &Response, focus: Focus<'_>) -> String {
     }
 }
 
+fn describe_range(response: &RangeResponse, focus: Focus<'_>) -> String {
+    match focus.field {
+        "count" => format!("the count is {}", response.count),
+        "more" => format!("`more` is {}", response.more),
+        _ => describe_read(&response.kvs, focus),
+    }
+}
+
+fn list_keys(keys: &[Bytes]) -> String {
+    const KEYS_MAX: usize = 6;
+    let mut names: Vec<_> = keys
+        .iter()
+        .take(KEYS_MAX)
+        .map(|key| SHORT.key(key))
+        .collect();
+    if keys.len() > KEYS_MAX {
+        names.push(format!("{} more", keys.len() - KEYS_MAX));
+    }
+    match keys {
+        [] => "it has no keys".into(),
+        _ => format!("it has {}", and(names)),
+    }
+}
+
 /// Formats a member list as `m1, m2, m3, learner m4`.
 fn list_members(members: &[Member]) -> String {
     let names = members.iter().map(|member| {
@@ -173,6 +213,14 @@ fn describe_read(kvs: &[KeyValue], focus: Focus<'_>) -> String {
     let wanted = |kv: &&KeyValue| focus.key.is_some_and(|key| kv.key.to_string() == key);
     match (kvs.iter().find(wanted), focus.key, kvs) {
         (Some(kv), ..) if focus.lease => format!("{} has {}", SHORT.key(&kv.key), lease(kv.lease)),
+        (Some(kv), ..) if focus.field == "version" => {
+            format!("{} has version {}", SHORT.key(&kv.key), kv.version)
+        }
+        (Some(kv), ..) if focus.field == "create_revision" => format!(
+            "{} was created at revision {}",
+            SHORT.key(&kv.key),
+            kv.create_revision
+        ),
         (Some(kv), ..) if focus.mod_revision => format!(
             "{} is {}, set at revision {}",
             SHORT.key(&kv.key),
@@ -208,7 +256,7 @@ fn of_txn(txn: &TxnRequest, answer: &TxnResponse, focus: Focus<'_>) -> (String, 
                 if Some(op) == about(branch, focus) =>
             {
                 let asked = verb(&history::Request::Range(range.clone()), focus);
-                Some((asked, describe_read(&answer.kvs, focus)))
+                Some((asked, describe_range(answer, focus)))
             }
             (TxnOp::Put(asked), TxnOpResponse::Put(answer)) if Some(op) == about(branch, focus) => {
                 let result = match &answer.prev_kv {
@@ -329,6 +377,52 @@ pub(super) fn value(bytes: &Bytes) -> String {
         _ => {
             let start: String = plain.chars().take(VALUE_CHARS - 1).collect();
             format!("\"{start}…\"")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use checker::history::ResponseHeader;
+
+    use super::*;
+
+    #[test]
+    fn a_response_is_described_by_its_wrong_field() {
+        let lease = Response::LeaseTimeToLive {
+            header: ResponseHeader::default(),
+            id: 1,
+            ttl: 1,
+            granted_ttl: 5,
+            keys: vec!["k/1".into(), "k/8".into()],
+        };
+        let range = Response::Range(RangeResponse {
+            kvs: vec![KeyValue {
+                key: "k/1".into(),
+                value: "a".into(),
+                version: 3,
+                create_revision: 2,
+                ..KeyValue::default()
+            }],
+            count: 9,
+            ..RangeResponse::default()
+        });
+        for (response, field, expected) in [
+            (&lease, "ttl", "1 s left"),
+            (&lease, "granted_ttl", "granted for 5 s"),
+            (&lease, "keys", "it has k/1 and k/8"),
+            (&range, "value", "\"a\""),
+            (&range, "version", "k/1 has version 3"),
+            (&range, "create_revision", "k/1 was created at revision 2"),
+            (&range, "count", "the count is 9"),
+            (&range, "more", "`more` is false"),
+        ] {
+            let focus = Focus {
+                key: Some("k/1"),
+                field,
+                ..Focus::default()
+            };
+            assert_eq!(describe_response(response, focus), expected);
         }
     }
 }

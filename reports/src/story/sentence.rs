@@ -9,6 +9,7 @@ use checker::verdict::{CheckReport, Finding, FindingKind, Guarantee, Judgement, 
 
 use super::blame::involved_members;
 use super::guarantees::violations;
+use super::panics;
 use super::proof::user_of;
 use super::revocation::Revocation;
 use super::violation::{Violation, is_different_data, precedes_final_reads, removed_member};
@@ -78,7 +79,7 @@ pub(super) fn leading(judgement: &Judgement) -> Option<(&CheckReport, &Finding)>
     Some((check, check.findings.first()?))
 }
 
-/// Describes a violation in one sentence. Uses the finding's title if there is no specific wording for its kind.
+/// Describes a violation in one sentence. That is the finding's title, unless the rest of the run allows a more telling one.
 pub(super) fn broken(recorded: &Recorded<'_>, violation: &Violation<'_>) -> String {
     let Violation { check, finding, .. } = violation;
     if let Some(headline) = violation.revocation.as_ref().and_then(Revocation::headline) {
@@ -100,7 +101,7 @@ fn of_kind(
     let Violation { check, finding, .. } = violation;
     match check.guarantee {
         Guarantee::ProcessStaysUp if kind == FindingKind::NoExit => None,
-        Guarantee::ProcessStaysUp => ended(recorded, finding),
+        Guarantee::ProcessStaysUp => ended(recorded, violation),
         Guarantee::Live if matches!(kind, FindingKind::StartupHang | FindingKind::ShutdownHang) => {
             None
         }
@@ -118,30 +119,6 @@ fn of_kind(
         // Verdicts before format 1.6 do not say what is missing.
         Guarantee::Watch if finding.facts.watch.is_empty() => None,
         Guarantee::Watch => watch(check, finding, kind),
-        Guarantee::Serializable => sole_member(finding)
-            .map(|member| format!("{member} went back to older data while it ran.")),
-        Guarantee::Lease | Guarantee::Quota => Some(
-            match kind {
-                FindingKind::RenewedWhenGone => "A lease was renewed after it had been revoked.",
-                FindingKind::ShownWhenGone => "A lease is shown as alive after it was revoked.",
-                FindingKind::EndedEarly => "A lease expired before its TTL had elapsed.",
-                FindingKind::LeaseMissing => "A live lease was treated as gone.",
-                FindingKind::PhantomLease => "A member reported a lease that did not exist.",
-                FindingKind::LeaseResponse => {
-                    "A member returned an impossible response about a lease."
-                }
-                FindingKind::Outlived => "A lease that was not renewed did not expire.",
-                FindingKind::UntrueTimeLeft => "A member reported an impossible TTL for a lease.",
-                FindingKind::Refused => {
-                    "Out of space, the store rejected a request that adds no data."
-                }
-                FindingKind::Added | FindingKind::AddedByNestedTxn | FindingKind::LeaseGranted => {
-                    "Out of space, the store accepted more data."
-                }
-                _ => return None,
-            }
-            .into(),
-        ),
         // These titles start with the name of a measurement or an action, which is not capitalized.
         Guarantee::Limits if kind != FindingKind::LogLine => Some(printable(&finding.title) + "."),
         Guarantee::Permitted if kind == FindingKind::Unguarded && finding.keys.is_empty() => {
@@ -149,6 +126,9 @@ fn of_kind(
                 .map(|member| format!("{member} served a client that had not logged in."))
         }
         Guarantee::Permitted
+        | Guarantee::Serializable
+        | Guarantee::Lease
+        | Guarantee::Quota
         | Guarantee::Membership
         | Guarantee::Limits
         | Guarantee::Errors
@@ -171,8 +151,12 @@ fn sole_member(finding: &Finding) -> Option<&str> {
     }
 }
 
-fn ended(recorded: &Recorded<'_>, finding: &Finding) -> Option<String> {
+fn ended(recorded: &Recorded<'_>, violation: &Violation<'_>) -> Option<String> {
+    let Violation { check, finding, .. } = violation;
     let member = sole_member(finding)?;
+    let members = and(panics::members_alike(recorded, check, finding));
+    let function = panics::function(&violation.frames);
+    let place = function.map_or_else(String::new, |name| format!(" in {}", printable(&name)));
     let end = recorded
         .unplanned_ends()
         .find(|event| event.member == member && Some(event.at) == finding.at);
@@ -181,9 +165,9 @@ fn ended(recorded: &Recorded<'_>, finding: &Finding) -> Option<String> {
             format!("{member} did not start, since its data differs from a peer's.")
         }
         _ if finding.facts.data_race => format!("{member} has a data race."),
-        Some(ProcessEventKind::Exited { code: 0 }) => format!("{member} exited unexpectedly."),
-        Some(_) => format!("{member} crashed."),
-        None => format!("{member} logged a fatal error."),
+        Some(ProcessEventKind::Exited { code: 0 }) => format!("{members} exited unexpectedly."),
+        Some(_) => format!("{members} crashed{place}."),
+        None => format!("{members} logged a fatal error{place}."),
     })
 }
 
@@ -374,14 +358,6 @@ fn answers(
     kind: FindingKind,
 ) -> Option<String> {
     let finding = violation.finding;
-    let others = other_members(recorded, finding, &violation.odd);
-    if !violation.odd.is_empty() && !others.is_empty() {
-        return Some(format!(
-            "Responses from {} differ from those of {}.",
-            and(&violation.odd),
-            and(others)
-        ));
-    }
     let last = finding
         .operations
         .last()
@@ -393,30 +369,12 @@ fn answers(
     let mut options = finding.kind.iter().flat_map(|kind| &kind.options);
     let is_keys_only = options.any(|option| option == "keys_only");
     Some(match kind {
-        FindingKind::DuplicateRevision => "Two different writes got the same revision.".into(),
         FindingKind::Inversion if last.is_some_and(reads) => {
             "A read missed a write that was acknowledged before.".into()
         }
-        FindingKind::Inversion => "The revision went back.".into(),
-        FindingKind::NotWritten | FindingKind::LostWrite => {
-            "An acknowledged write is not visible.".into()
-        }
-        FindingKind::WriteRevision => "A write returned a wrong revision.".into(),
-        FindingKind::StaleList => "A list lacks a write below its revision.".into(),
-        FindingKind::StaleTxn => "A failed conditional write returned an outdated state.".into(),
-        // A second operation is the request that had the value.
-        FindingKind::NobodyWrote if finding.cited().count() == 1 => {
-            "A read returned a value that was never written.".into()
-        }
-        FindingKind::PhantomRevision => "The revision increased without a write.".into(),
-        FindingKind::Deleted => "A delete returned a wrong number of deleted keys.".into(),
-        FindingKind::Branch => "A transaction took the wrong branch.".into(),
-        FindingKind::Shape => "A response is malformed.".into(),
-        FindingKind::Previous => "A response has a wrong previous value.".into(),
         FindingKind::Content if field == "lease" && is_keys_only => {
             "Keys-only reads report the wrong lease.".into()
         }
-        FindingKind::Content if field == "lease" => "Responses report the wrong lease.".into(),
         _ => return None,
     })
 }
@@ -437,9 +395,10 @@ fn watch(check: &CheckReport, finding: &Finding, kind: FindingKind) -> Option<St
         .iter()
         .filter(|other| other.kind == finding.kind);
     let members = BTreeSet::from_iter(alike.clone().flat_map(|finding| &finding.members));
-    let place = match (members.len(), members.first()) {
-        (1, Some(only)) => format!(" on {only}"),
-        _ => String::new(),
+    let place = if members.is_empty() {
+        String::new()
+    } else {
+        format!(" on {}", and(members))
     };
     let did = match kind {
         FindingKind::Filtered => "got unrequested events",
@@ -456,7 +415,6 @@ fn watch(check: &CheckReport, finding: &Finding, kind: FindingKind) -> Option<St
         FindingKind::UnknownWatch => "received messages for an unknown watch ID",
         FindingKind::NotCreated => "got no creation response",
         FindingKind::CanceledWithoutCause => "were canceled without a cause",
-        FindingKind::WatchMessage => "received an invalid message",
         FindingKind::PrevKv => "got a wrong previous value",
         FindingKind::IsCreate => "got events that confuse creates and updates",
         FindingKind::Reliable if finding.facts.missing.is_none() => {

@@ -4,6 +4,7 @@
 //! mixes them contradicts itself. So [`Violation`] selects one finding, and settles its proofs, members and time. The
 //! headline, the sentences below it and the context are all derived from that value.
 
+use checker::history::go_trace::Frame;
 use checker::history::{CrashWindow, DefectSymptom, Purpose, Response};
 use checker::judge::DefectiveMember;
 use checker::verdict::{CheckReport, Finding, FindingKind, Guarantee, Verdict};
@@ -13,7 +14,7 @@ use super::blame::{first_outvoted, involved_members};
 use super::context::last_write;
 use super::counterexample::Counterexample;
 use super::revocation::Revocation;
-use super::{Blame, DatabaseEvidence, Proof, proof, sentence};
+use super::{Blame, DatabaseEvidence, Proof, panics, proof, sentence};
 use crate::recorded::Recorded;
 
 pub(super) struct Violation<'a> {
@@ -32,6 +33,8 @@ pub(super) struct Violation<'a> {
     pub(super) damaged_at: Option<u64>,
     pub(super) proof: Option<Proof>,
     pub(super) crash_window: Option<&'a CrashWindow>,
+    /// The frames of the crash, if the finding is about one.
+    pub(super) frames: Vec<Frame>,
     pub(super) revocation: Option<Revocation<'a>>,
     pub(super) counterexample: Option<Counterexample<'a>>,
 }
@@ -91,6 +94,7 @@ impl<'a> Violation<'a> {
             damaged_at,
             proof,
             crash_window,
+            frames: panics::frames_of(recorded, check.guarantee, finding),
             revocation: Revocation::behind(recorded, finding),
             counterexample: None,
         };

@@ -105,7 +105,8 @@ fn more(run: &Run) -> String {
         return String::new();
     };
     let violated = run.violated();
-    let texts = [&violated, &story.fix, &story.about];
+    let stack = story.stack_line();
+    let texts = [&violated, &story.fix, &story.about, &stack];
     let parts = texts.iter().filter(|text| !text.is_empty()).map(|text| {
         let parts = story.parts(text).into_iter().map(|part| match part {
             Part::Plain(text) | Part::Odd(text) => escape(text),

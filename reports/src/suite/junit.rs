@@ -168,6 +168,9 @@ fn details(run: &Run, reproduce: Option<String>) -> String {
     for more in lines.filter(|line| !line.is_empty()) {
         let _ = writeln!(text, "{}", sanitize(more));
     }
+    for frame in run.story.iter().flat_map(|story| &story.guarantees.frames) {
+        let _ = writeln!(text, "  in {}", sanitize(&frame.to_string()));
+    }
     for (label, value) in [
         ("Report", &run.dir),
         ("Reproduce", &reproduce),

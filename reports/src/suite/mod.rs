@@ -503,7 +503,12 @@ impl Suite {
     pub fn surprises(&self) -> Vec<&Cell> {
         let cells = self.cells.iter();
         let mut found: Vec<_> = cells.filter(|cell| cell.outcome.is_surprise()).collect();
-        found.sort_by_key(|cell| cell.outcome);
+        // A violation without any fault is the simplest to examine, and shows that the others' faults may be irrelevant.
+        let has_faults = |cell: &Cell| {
+            let story = cell.deciding().and_then(Run::violation);
+            story.is_none_or(|story| story.faults > 0)
+        };
+        found.sort_by_key(|cell| (cell.outcome, has_faults(cell)));
         found
     }
 

@@ -5,6 +5,7 @@ use maud::{Markup, html};
 
 use super::rows::{self, Row};
 use super::{Cell, Outcome, Run, Suite, grid};
+use crate::clip;
 use crate::document::{self, Document, report};
 use crate::page::describe;
 
@@ -48,7 +49,7 @@ pub fn html(suite: &Suite) -> String {
             (not_covered(suite))
             @if grids.is_empty() || !rows.is_empty() { (table(suite, &rows)) }
             @if suite.cells.iter().any(|cell| !cell.not_checked().is_empty()) {
-                p.small { "* Partly checked: see “Not covered” above the table." }
+                p.small { "* Partly checked: “Not covered” has the details." }
             }
         }
     })
@@ -143,6 +144,7 @@ fn surprise(suite: &Suite, cell: &Cell, alike: &[&Cell]) -> Markup {
             @if !run.broken.is_empty() { p.odd { (run.violated()) } }
             @if let Some(story) = run.violation() {
                 p { (describe(story, &story.fix)) " " (describe(story, &story.about)) }
+                @for frame in story.top_frames() { p.small { "in " code { (clip(&frame.to_string())) } } }
             }
             @if let Some(command) = &suite.command_for(cell) { (document::command(command)) }
             @if let Some(often) = cell.often() { p.small { "This happened in " (often) "." } }

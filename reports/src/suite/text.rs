@@ -89,6 +89,7 @@ fn add_cell(log: &mut Log, suite: &Suite, cell: &Cell, place: &str) {
     if let Some(story) = run.violation() {
         log.row("", &story.fix);
         log.row("Details", &story.about);
+        log.headline_row("Stack", &story.stack_line());
         log.row(
             story.faults_label(),
             &story.faults_line().unwrap_or_default(),

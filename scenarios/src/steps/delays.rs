@@ -1,5 +1,7 @@
 //! Delays of threads inside functions, which widen races between goroutines.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::armed::alternatives;
@@ -32,7 +34,7 @@ pub struct DelayThreads {
     /// Name patterns. Every function that matches one is delayed. `*` alone stands for the places in all of etcd's own
     /// code at which goroutines synchronise.
     pub functions: Vec<String>,
-    /// If any are listed, only these lines of the functions are delayed.
+    /// If any are listed, only these lines of the functions are delayed. A file's name alone stands for all of its lines.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lines: Vec<String>,
     /// The longest hold.
@@ -59,7 +61,17 @@ fn is_whole_time(percent: &u32) -> bool {
     *percent == whole_time()
 }
 
+fn file_of(line: &str) -> &str {
+    line.split_once(':').map_or(line, |(file, _)| file)
+}
+
 impl DelayThreads {
+    /// Whether an entry of [`lines`](Self::lines) selects a source line, such as `kvstore.go:210`.
+    #[doc(hidden)]
+    pub fn selects(entry: &str, line: &str) -> bool {
+        entry == line || entry == file_of(line)
+    }
+
     /// The [`fault`](Self::fault) of the step that a comparison or a combination adds to a scenario. It lasts as long as the traffic.
     #[doc(hidden)]
     pub const OF_COMPARISON: &str = "aimed delays";
@@ -110,6 +122,19 @@ impl Plan {
         self.steps
             .iter()
             .any(|step| matches!(step.action, Action::DelayThreads(_)))
+    }
+
+    /// Replaces the lines to which delays in all code were narrowed by their files, since another build has other line numbers.
+    #[doc(hidden)]
+    pub fn widen_delays_to_files(&mut self) {
+        for step in &mut self.steps {
+            if let Action::DelayThreads(delays) = &mut step.action
+                && delays.covers_all_code()
+            {
+                let files = delays.lines.iter().map(|line| file_of(line).to_owned());
+                delays.lines = files.collect::<BTreeSet<_>>().into_iter().collect();
+            }
+        }
     }
 
     /// Makes the `delay_threads` steps hold nothing. The steps remain, so that the others keep their numbers.

@@ -6,7 +6,7 @@ use checker::known::Symptom;
 use scenarios::plan::StorePin;
 use serde::{Deserialize, Serialize};
 
-use crate::page::escape_controls;
+use crate::markdown::escape_controls;
 use crate::sequence::Sequence;
 use crate::sign::Sighting;
 

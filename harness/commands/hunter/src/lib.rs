@@ -21,6 +21,7 @@ pub mod finds;
 pub(crate) mod finish;
 pub mod issue;
 mod launch;
+mod markdown;
 mod page;
 pub(crate) mod places;
 mod playing;

@@ -10,6 +10,7 @@ use scenarios::bugs::NEWEST;
 
 use crate::find::{HuntFinding, Reproducer, ReproductionRate};
 use crate::launch::Launch;
+use crate::markdown::{self, escape_controls, text_block};
 use crate::script::{FIND_CRASH, script};
 use crate::sequence::{Fault, Line, Sequence, Twin};
 use crate::state;
@@ -40,7 +41,12 @@ pub(crate) fn page(
         reproduction += &command_section("in the directory in which it was started", command);
     }
     let expected = format!("{} See {GUARANTEES}.", expected(finding, twin));
-    render(finding, &reproduction, &expected)
+    let sections = Sections {
+        reproduction,
+        expected,
+        needs_only_requests: true,
+    };
+    render(finding, &sections)
 }
 
 /// `place` tells the reader where to run the command.
@@ -51,10 +57,23 @@ pub(crate) fn command_section(place: &str, command: &str) -> String {
     )
 }
 
-/// Builds a page from a finding, and the Markdown of its sections on how to reproduce it and on what was expected.
-pub(crate) fn render(finding: &HuntFinding, reproduction: &str, expected: &str) -> String {
+/// The parts of a page that its finding does not determine. The texts are Markdown.
+pub(crate) struct Sections {
+    pub(crate) reproduction: String,
+    pub(crate) expected: String,
+    /// Whether a client could cause the failure in a cluster that it does not operate.
+    pub(crate) needs_only_requests: bool,
+}
+
+pub(crate) fn render(finding: &HuntFinding, sections: &Sections) -> String {
+    let Sections {
+        reproduction,
+        expected,
+        ..
+    } = sections;
+    let title = markdown::sentence(&finding.title);
     let is_etcd = Launch::of(&finding.store) == Some(Launch::Etcd);
-    let mut text = format!("# {}\n\n* **Effect:** {}.\n", finding.title, finding.cost());
+    let mut text = format!("# {title}\n\n* **Effect:** {}.\n", finding.cost());
     if let Some(known) = &finding.known {
         let _ = writeln!(text, "* **Known** as {known}.");
     }
@@ -93,7 +112,7 @@ pub(crate) fn render(finding: &HuntFinding, reproduction: &str, expected: &str) 
             "* **Not tried** on {untried}. To try one, pass it as `--store` in the command below."
         );
     }
-    if finding.sign.is_crash() {
+    if finding.sign.is_crash() && sections.needs_only_requests {
         let contact = if is_etcd {
             "etcd's security contact first (https://github.com/etcd-io/etcd/blob/main/security/README.md)"
         } else {
@@ -111,33 +130,6 @@ pub(crate) fn render(finding: &HuntFinding, reproduction: &str, expected: &str) 
         "\n## To reproduce\n\n{reproduction}\n## What happened\n\n{happened}\n\n## What was expected\n\n{expected}"
     );
     escape_controls(&text)
-}
-
-/// Formats the first lines of untrusted text as a code block.
-pub(crate) fn text_block(lines: &[String]) -> String {
-    let lines = lines
-        .iter()
-        .take(20)
-        .map(|line| line.replace("```", "'''") + "\n");
-    format!("```text\n{}```", String::from_iter(lines))
-}
-
-/// Formats untrusted text as inline code.
-pub(crate) fn code(text: &str) -> String {
-    format!("`{}`", printable(text).replace('`', r"\x60"))
-}
-
-/// Escapes control characters, which keys and log lines may contain. With a NUL byte, tools treat the page as binary.
-pub(crate) fn escape_controls(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for character in text.chars() {
-        if character.is_control() && !matches!(character, '\n' | '\t') {
-            escaped.extend(character.escape_debug());
-        } else {
-            escaped.push(character);
-        }
-    }
-    escaped
 }
 
 fn scripts(text: &mut String, finding: &HuntFinding, sequence: &Sequence, launch: &Launch) {

@@ -243,6 +243,9 @@ impl Rerun<'_> {
         if !is_replaced {
             (pin.conforms, pin.errors) = (pinned.conforms, pinned.errors);
         }
+        if pin.sha256 != pinned.sha256 {
+            plan.widen_delays_to_files();
+        }
         plan.store = pin;
         let planting_error = if is_other_store && !accepts_planting_flag(&plan, &program) {
             replant(&mut plan).err()

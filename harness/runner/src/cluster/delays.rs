@@ -108,10 +108,15 @@ pub(super) fn find_sites(symbols: &Symbols, step: &DelayThreads) -> anyhow::Resu
     } else {
         symbols.line_starts(&find_functions(symbols, step)?)
     };
-    sites.retain(|site| step.lines.is_empty() || step.lines.contains(&site.line));
+    sites.retain(|site| {
+        let mut lines = step.lines.iter();
+        step.lines.is_empty() || lines.any(|line| DelayThreads::selects(line, &site.line))
+    });
     for line in &step.lines {
         ensure!(
-            sites.iter().any(|site| site.line == *line),
+            sites
+                .iter()
+                .any(|site| DelayThreads::selects(line, &site.line)),
             "the functions have no code at {line}; line numbers differ between builds, so correct or remove `lines`"
         );
     }

@@ -35,6 +35,9 @@ const ALARM_REASONS: [&str; 3] = ["corrupt.go", "quota", "mismatched hashes"];
 
 const PANICS_MAX: usize = 3;
 
+/// A message that is logged more often is usual for the run, unless it sets faulty members apart from sound ones.
+const UNUSUAL_TIMES_MAX: usize = 10;
+
 /// The entries of all members that have the same [kind](LogEntry::kind), in the order of time.
 #[derive(Default)]
 struct Group<'a> {
@@ -145,7 +148,10 @@ impl<'a> Group<'a> {
         })?;
         let is_distinctive = self.is_distinctive(recorded, focus);
         let is_late = entry.at > focus.at.saturating_add(2 * SECOND);
-        let is_routine = mentions(entry, &ROUTINE) || is_during_setup(recorded, entry);
+        let is_unusual =
+            self.entries.len() <= UNUSUAL_TIMES_MAX || is_distinctive && focus.has_sound_peers;
+        let is_routine =
+            !is_unusual || mentions(entry, &ROUTINE) || is_during_setup(recorded, entry);
         let relevance = match entry.level {
             LogLevel::Fatal => Relevance::Severe,
             LogLevel::Error if is_routine => Relevance::Routine,

@@ -2,7 +2,7 @@
 //!
 //! Everything here is an observation from the run's records and files. The known-bug list is not used.
 
-mod frames;
+mod holds;
 mod logged;
 mod records;
 
@@ -16,7 +16,7 @@ pub(super) use self::records::last_write;
 use super::violation::Violation;
 use super::{DatabaseEvidence, Story};
 use crate::recorded::Recorded;
-use crate::{LogEntry, LogLevel, MemberFiles, Report, StackFrame, StackGroup};
+use crate::{LogEntry, LogLevel, MemberFiles, Report, StackGroup};
 
 const SECOND: u64 = 1_000_000_000;
 /// The number of events that the report shows without a click, and the number that it has in all.
@@ -86,14 +86,6 @@ pub enum Relevance {
 }
 
 impl Context {
-    /// The innermost frames in etcd's own code of the crash that is nearest to the violation.
-    pub(crate) fn top_frames(&self) -> Vec<StackFrame> {
-        self.panics
-            .first()
-            .map(|panic| frames::of_etcd(panic.split_fields().1))
-            .unwrap_or_default()
-    }
-
     /// The events to show at once and the remaining events, both in the order of time.
     pub(crate) fn split_events(&self) -> [Vec<&ContextEvent>; 2] {
         let first = self.events.iter().take(PROMINENT_MAX);
@@ -141,6 +133,8 @@ impl ContextEvent {
 /// The members and the time that a context describes.
 struct Focus<'a> {
     members: Vec<&'a str>,
+    /// Whether the members are known to be faulty, and there are sound ones to compare them with.
+    has_sound_peers: bool,
     at: u64,
     /// When the trouble began. Earlier than `at` for unavailability, which is reported only after a long wait.
     onset: u64,
@@ -186,10 +180,10 @@ impl Story {
         files: &MemberFiles,
     ) {
         let mut context = describe(recorded, violation, files);
-        let frames = context.top_frames();
+        let frames = self.top_frames();
         for event in &mut context.events {
             event.is_only_for_report = self.tells(event)
-                || logged::is_superseded_by(&frames, event)
+                || logged::is_superseded_by(frames, event)
                 || logged::is_off_topic(
                     event,
                     violation.check.guarantee,
@@ -228,12 +222,17 @@ fn describe(recorded: &Recorded<'_>, violation: &Violation<'_>, files: &MemberFi
     let at = dated.unwrap_or(recorded.end);
     let last_write = records::last_write(recorded, &members, at).filter(|_| is_liveness);
     let onset = last_write.as_ref().map_or(at, |write| write.at);
-    let focus = Focus { members, at, onset };
+    let focus = Focus {
+        has_sound_peers: !violation.odd.is_empty() && members.len() < recorded.members.len(),
+        members,
+        at,
+        onset,
+    };
 
     let statuses = records::nearest_statuses(recorded, &focus);
     let mut events = records::events(recorded, &focus, &files.logs);
     events.extend(records::alarm_differences(&statuses));
-    events.extend(records::holds(recorded, &focus, violation.first_proof()));
+    events.extend(holds::events(recorded, violation));
     events.extend(last_write);
     events.extend(logged::events(recorded, &focus, &files.logs));
     if violation.crash_window.is_some() {
@@ -257,9 +256,12 @@ fn describe(recorded: &Recorded<'_>, violation: &Violation<'_>, files: &MemberFi
     Context {
         heading: heading(recorded, violation, &focus),
         at,
-        symptom: dated
-            .map_or("the end of the run", |_| symptom(check.guarantee, kind))
-            .into(),
+        symptom: match dated {
+            Some(_) if violation.finding.facts.data_race => "the race detector reported it",
+            Some(_) => symptom(check.guarantee, kind),
+            None => "the end of the run",
+        }
+        .into(),
         events,
         states: Vec::from_iter(statuses.iter().map(|status| status.describe(at))),
         stored_state: Vec::new(),

@@ -1,12 +1,11 @@
 //! The part of a violation's context that the harness recorded: faults, restarts and Status responses.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use checker::history::action_traits::{Role, Touches};
 use checker::history::words::{and, verb};
 use checker::history::{
-    FaultAction, HeldThread, ProcessEvent, ProcessEventKind, Request, Response, StatusResponse,
+    FaultAction, ProcessEvent, ProcessEventKind, Request, Response, StatusResponse,
 };
 use checker::run::Class;
 use scenarios::plan::{Act, Action};
@@ -16,13 +15,10 @@ use crate::faults::{FaultSpan, landed};
 use crate::recorded::Recorded;
 use crate::story::crashes::JUST_AFTER_NS;
 use crate::story::event::effect_at_start;
-use crate::{LogEntry, Proof, clip, clock};
+use crate::{LogEntry, clip, clock};
 
 /// Earlier repetitions of an event are routine.
 const REPETITIONS_MAX: usize = 2;
-
-/// The number of holds that are listed before a violation.
-const HOLDS_MAX: usize = 4;
 
 const RESTARTED: &str = "was started again";
 
@@ -64,48 +60,6 @@ pub(super) fn events(
         }
     }
     events
-}
-
-/// The longest holds of the faulty members' threads during the requests that prove the violation, or else just before it.
-pub(super) fn holds(
-    recorded: &Recorded<'_>,
-    focus: &Focus<'_>,
-    proof: Option<&Proof>,
-) -> Vec<ContextEvent> {
-    let requests = || proof.iter().flat_map(|proof| &proof.requests);
-    let is_during_proof = |held: &HeldThread| {
-        requests().any(|request| {
-            held.at <= request.until.unwrap_or(request.from) && request.from <= held.until
-        })
-    };
-    let ends = requests().map(|request| request.until.unwrap_or(request.from));
-    let mut holds: Vec<_> = ends
-        .flat_map(|end| recorded.run.holds_before(end))
-        .collect();
-    holds.retain(|held| is_during_proof(held) && focus.includes(&held.member));
-    holds.sort_by_key(|held| (Reverse(held.until.saturating_sub(held.at)), held.at));
-    holds.dedup_by_key(|held| held.at);
-    if holds.is_empty() {
-        holds = recorded.run.holds_before(focus.onset);
-        holds.retain(|held| focus.includes(&held.member));
-    }
-    holds
-        .into_iter()
-        .take(HOLDS_MAX)
-        .map(|held| {
-            let millis = held.until.saturating_sub(held.at).div_ceil(1_000_000);
-            ContextEvent {
-                at: held.at,
-                members: vec![held.member.clone()],
-                text: format!(
-                    "was held for {millis} ms at {} in {}",
-                    held.line, held.function
-                ),
-                relevance: Relevance::Severe,
-                ..ContextEvent::default()
-            }
-        })
-        .collect()
 }
 
 /// The consistent index that a restarted process read from its database. etcd logs it since 3.6.

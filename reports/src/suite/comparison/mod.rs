@@ -326,6 +326,7 @@ impl Difference {
                 ("Guarantees", story.guarantees.line()),
                 ("Bug", story.fix.clone()),
                 ("Details", story.about.clone()),
+                ("Stack", story.stack_line()),
             ]
         }));
         facts.retain(|(_, value)| !value.is_empty());

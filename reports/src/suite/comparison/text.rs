@@ -70,6 +70,7 @@ fn add_difference(log: &mut Log, results: &Results, difference: &Difference, pla
         log.guarantees_row(&story.guarantees.line(), &story.guarantees.violated);
         log.row("", &story.fix);
         log.row("Details", &story.about);
+        log.headline_row("Stack", &story.stack_line());
     }
     for (label, value) in difference.evidence() {
         log.row(label, &value);

@@ -1,4 +1,4 @@
-//! Writes the issue page of a plan's failure, with a script that needs only etcd, bash and curl.
+//! Writes the issue page of a plan's failure. It offers a script that needs only etcd, bash and curl, if that has failed too.
 
 mod script;
 mod shell;
@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::time::Instant;
 
-use checker::history::words::printable;
+use checker::history::words::{count, printable};
 use checker::run::{About, Recorded, Run};
 use checker::verdict::{Finding, FindingKind, Guarantee, Judgement};
 use reports::Story;
@@ -17,12 +17,15 @@ use runner::campaign::odds::HitCount;
 use runner::crash::KEPT_STATE;
 use runner::judging::Symptoms;
 use runner::run::run_dir::write_whole;
-use scenarios::plan::{Plan, StoreKind, StorePin};
+use scenarios::plan::{Action, Plan, StoreKind, StorePin};
 
 use self::script::{HEAD_STARTS, Script, omissions};
 pub use self::trial::ScriptRuns;
 use crate::find::{HuntFinding, ReproductionRate};
-use crate::page::{GUARANTEES, RUN_WITH_CURL, command_section, render, text_block};
+#[doc(hidden)]
+pub use crate::markdown::code;
+use crate::markdown::text_block;
+use crate::page::{GUARANTEES, RUN_WITH_CURL, Sections, command_section, render};
 use crate::sign::Sighting;
 
 /// The names of the page and the script in a run directory.
@@ -33,7 +36,7 @@ pub const SCRIPT: &str = "reproduce.sh";
 const OMISSIONS_MAX: usize = 20;
 
 /// The most lines that explain one finding.
-const DETAILS_MAX: usize = 3;
+const DETAILS_MAX: usize = 8;
 
 /// The script for a plan that violated these guarantees. The error says why the plan cannot have one.
 pub fn script_of(plan: &Plan, violated: &[Guarantee]) -> Result<String, &'static str> {
@@ -79,8 +82,37 @@ pub(crate) fn kept_state_section(finding: &HuntFinding, dir: &Path) -> anyhow::R
         .flatten()
         .find_map(|window| reports::kept_state_commands(&plan, window));
     Ok(String::from_iter(commands.map(|(commands, expected)| {
-        format!("Attach the run's `{KEPT_STATE}`: it has a data directory that a crash could leave. Run this beside it. {expected}\n\n```sh\n{commands}\n```\n\n")
+        format!("The run's `{KEPT_STATE}` has the data directory that the crash would leave. Run this beside it. {expected}\n\n```sh\n{commands}\n```\n\n")
     })))
+}
+
+/// The checker's own words for the first finding of each violated guarantee. They would only repeat a crash's message.
+fn explain_findings(judgement: &Judgement) -> Vec<String> {
+    let mut lines = Vec::new();
+    for check in &judgement.checks {
+        let is_violated = judgement.broken().any(|broken| broken == check.guarantee);
+        if let Some(first) = check.findings.first()
+            && is_violated
+            && (first.says.is_empty() || first.facts.data_race)
+        {
+            lines.push(String::new());
+            lines.push(format!("{}: {}", check.guarantee, first.title));
+            let details = first.explanation.iter().take(DETAILS_MAX);
+            lines.extend(details.map(|line| format!("  {line}")));
+        }
+    }
+    lines
+}
+
+/// Whether a plan has no faults but requests, and delays, which only widen a race.
+fn needs_only_requests(plan: &Plan) -> bool {
+    plan.cluster.crash_states == 0
+        && plan.steps.iter().all(|step| {
+            let traits = step.action.traits();
+            !traits.is_fault()
+                || traits.is_request()
+                || matches!(step.action, Action::DelayThreads(_))
+        })
 }
 
 impl<'a> Issue<'a> {
@@ -97,30 +129,9 @@ impl<'a> Issue<'a> {
             finding.update_from(sighting, false);
         }
         finding.title = printable(story.sentence.trim_end_matches('.'));
-        let checks = judgement.checks.iter().filter(|check| {
-            judgement
-                .broken()
-                .any(|guarantee| guarantee == check.guarantee)
-        });
-        let mut summaries = Vec::new();
-        for check in checks {
-            // A check's summary can be about another of its findings.
-            if let Some(first) = check.findings.first() {
-                summaries.push(format!("{}: {}", check.guarantee, first.title));
-                summaries.extend(
-                    first
-                        .explanation
-                        .iter()
-                        .take(DETAILS_MAX)
-                        .map(|line| format!("  {line}")),
-                );
-            }
-        }
-        let about = story
-            .about
-            .split_inclusive(". ")
-            .map(|sentence| sentence.trim_end().to_owned());
-        finding.explanation = about.chain(summaries).collect();
+        let summary = reports::violation_text(story);
+        finding.explanation = summary.lines().map(str::to_owned).collect();
+        finding.explanation.extend(explain_findings(judgement));
         let violated = Vec::from_iter(judgement.broken());
         let findings = judgement.checks.iter().flat_map(|check| &check.findings);
         let kinds: Vec<_> = findings.filter_map(Finding::finding_kind).collect();
@@ -144,8 +155,7 @@ impl<'a> Issue<'a> {
         scripts.dedup_by(|a, b| a.text == b.text);
         for (index, script) in scripts.into_iter().enumerate() {
             let runs = ScriptRuns::measure(&script, etcd, deadline)?;
-            let has_reproduced = runs.reproduced > 0;
-            if has_reproduced {
+            if runs.has_reproduced() {
                 self.script = Ok((script.into_proven_text(), runs));
                 break;
             }
@@ -169,7 +179,7 @@ impl<'a> Issue<'a> {
         omissions(self.plan)
     }
 
-    /// Writes the page and the script. `rate` is the plan's reproduction rate, `summary` describes the plan in
+    /// Writes the page and, if it has reproduced the failure, the script. `rate` is the plan's reproduction rate, `summary` describes the plan in
     /// Markdown, and `command` reruns it from the run's `report.html`.
     pub fn write(
         &self,
@@ -184,35 +194,42 @@ impl<'a> Issue<'a> {
             shown: rate.shown,
             runs: rate.runs,
         }];
-        let kept_state = kept_state_section(&finding, dir)?;
-        let reproduction = format!(
-            "{summary}\n\n{}{}",
-            if kept_state.is_empty() {
-                self.script_section()
-            } else {
-                kept_state
-            },
+        let mut reproduction = format!(
+            "{}\nIts plan failed in {} of {}. {summary}\n\n{}",
             command_section(
                 "beside the run's `report.html`, which has the plan",
                 command
-            )
+            ),
+            rate.shown,
+            count(rate.runs as usize, "run"),
+            kept_state_section(&finding, dir)?
         );
+        if let Ok((script, runs)) = &self.script
+            && runs.has_reproduced()
+        {
+            reproduction += &self.script_section(script, runs);
+            write_whole(&dir.join(SCRIPT), script.as_bytes())?;
+        }
         let mut expected = format!("These guarantees hold (see {GUARANTEES}):\n");
         for guarantee in &self.violated {
             let _ = write!(expected, "\n* `{guarantee}`: {}.", guarantee.promise());
         }
-        write_whole(
-            &dir.join(PAGE),
-            render(&finding, &reproduction, &expected).as_bytes(),
-        )?;
-        if let Ok((script, _)) = &self.script {
-            write_whole(&dir.join(SCRIPT), script.as_bytes())?;
-        }
-        Ok(())
+        let sections = Sections {
+            reproduction: format!("{}\n", reproduction.trim_end()),
+            expected,
+            needs_only_requests: needs_only_requests(self.plan),
+        };
+        write_whole(&dir.join(PAGE), render(&finding, &sections).as_bytes())
     }
 
-    fn script_section(&self) -> String {
-        let mut text = String::new();
+    fn script_section(&self, script: &str, runs: &ScriptRuns) -> String {
+        let mut text = format!(
+            "Without gauntlet: this script {runs}. {RUN_WITH_CURL}\n\n\
+             <details><summary>{SCRIPT}</summary>\n\n```sh\n{script}```\n\n</details>\n\n"
+        );
+        if !runs.output.is_empty() {
+            let _ = write!(text, "It printed:\n\n{}\n\n", text_block(&runs.output));
+        }
         let mut omissions = self.omissions();
         if omissions.len() > OMISSIONS_MAX {
             let more = omissions.split_off(OMISSIONS_MAX).len();
@@ -221,21 +238,9 @@ impl<'a> Issue<'a> {
         if !omissions.is_empty() {
             let _ = write!(
                 text,
-                "**A bash script cannot perform these parts of the plan:**\n\n* {}\n\n",
+                "It omits these parts of the plan:\n\n* {}\n\n",
                 omissions.join("\n* ")
             );
-        }
-        let _ = match &self.script {
-            Err(why) => write!(text, "There is no standalone script, because {why}.\n\n"),
-            Ok((script, runs)) => write!(
-                text,
-                "{RUN_WITH_CURL} The script {runs}.\n\n<details><summary>{SCRIPT}</summary>\n\n```sh\n{script}```\n\n</details>\n\n"
-            ),
-        };
-        if let Ok(runs) = self.script_runs()
-            && !runs.output.is_empty()
-        {
-            let _ = write!(text, "It printed:\n\n{}\n\n", text_block(&runs.output));
         }
         text
     }

@@ -20,7 +20,7 @@ use scenarios::stores::flags;
 
 use super::shell::{functions_for, member_number, seconds, user_name, word, words};
 use super::steps::{Steps, grant, kills_in_defragmentation};
-use crate::page::code;
+use crate::markdown::code;
 
 const HEADER: &str = "#!/usr/bin/env bash
 # Exit codes: 0 not reproduced, 1 reproduced, 2 could not run. ETCD names the binary, and PORT the first port.

@@ -7,7 +7,7 @@ use checker::history::action_traits::Touches;
 use scenarios::plan::{Act, Action, Arm, Event, Place, Plan, Shape, StagedOperation, Step, Target};
 
 use super::shell::{member_number, seconds, user_name, word};
-use crate::page::code;
+use crate::markdown::code;
 
 /// The number of entries that etcd keeps for slow followers after a snapshot, unless a flag changes it.
 const CATCH_UP_ENTRIES: u64 = 5_000;

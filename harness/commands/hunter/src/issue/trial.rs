@@ -25,7 +25,7 @@ const PORT_ATTEMPTS: usize = 100;
 pub struct ScriptRuns {
     /// The number of runs that finished in time.
     runs: u64,
-    pub(super) reproduced: u64,
+    reproduced: u64,
     could_not_run: u64,
     /// The output of a run: one that reproduced the failure, if there is one.
     pub(super) output: Vec<String>,
@@ -49,6 +49,11 @@ impl fmt::Display for ScriptRuns {
 }
 
 impl ScriptRuns {
+    #[doc(hidden)]
+    pub fn has_reproduced(&self) -> bool {
+        self.reproduced > 0
+    }
+
     /// Runs a script on an etcd binary a few times, until the deadline or a signal.
     pub(super) fn measure(script: &Script, etcd: &Path, deadline: Instant) -> anyhow::Result<Self> {
         let mut results = Self::default();

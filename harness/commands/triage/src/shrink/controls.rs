@@ -6,7 +6,19 @@ use std::collections::BTreeSet;
 
 use scenarios::plan::{Action, Plan};
 
+use super::judge::REPRODUCTIONS;
 use super::premises::{is_expectation, keeps_premises};
+use super::tester::Trial;
+
+/// The index of a control that has failed repeatedly, and so is a smaller plan than `plan` for the same failure.
+pub(super) fn find_adoptable(plan: &Plan, trials: &[Trial]) -> Option<usize> {
+    trials.iter().position(|trial| {
+        trial.seen.shown >= REPRODUCTIONS
+            && trial.plan.steps.len() < plan.steps.len()
+            // Without its upgrade, a plan would test the older release.
+            && trial.plan.tested_store() == plan.tested_store()
+    })
+}
 
 /// Each control plan with its label. It lacks all steps of one action, since a second one could cause the failure too.
 pub(super) fn control_plans(plan: &Plan) -> Vec<(String, Plan)> {
@@ -72,6 +84,18 @@ mod tests {
             ]
         );
         assert!(steps_named(&controls[0].1, "defragment").is_empty());
+    }
+
+    #[test]
+    fn a_control_is_adopted_once_it_has_failed_twice() {
+        let plan = two_crashes();
+        let controls = control_plans(&plan).into_iter().map(|(_, control)| control);
+        let mut trials: Vec<_> = controls.chain([plan.clone()]).map(Trial::of).collect();
+        trials[2].seen.shown = 5;
+        trials[1].seen.shown = 1;
+        assert_eq!(find_adoptable(&plan, &trials), None);
+        trials[1].seen.shown = 2;
+        assert_eq!(find_adoptable(&plan, &trials), Some(1));
     }
 
     #[test]

@@ -11,7 +11,7 @@ use scenarios::plan::Plan;
 use super::premises::{keeps_failed_step, keeps_premises};
 use super::reference::Reference;
 use super::search::{Judge, Stop};
-use super::tester::{PlanTester, Trial};
+use super::tester::{Build, PlanTester, Trial};
 
 /// The number of reproductions with which a plan is kept.
 pub(super) const REPRODUCTIONS: u64 = 2;
@@ -29,6 +29,8 @@ pub(super) struct RunJudge<'a> {
     pub(super) original: &'a Plan,
     pub(super) original_hits: HitCount,
     pub(super) deadline: Instant,
+    /// When single runs end, so that there is time to repeat the last plan that they found.
+    pub(super) single_runs_deadline: Instant,
     /// The smallest plan that has failed repeatedly, or else the original. It always has a run.
     pub(super) best: &'a mut Trial,
     /// Whether a candidate was skipped because only a reference could have vouched for it.
@@ -66,7 +68,8 @@ impl Judge for RunJudge<'_> {
             self.lacked_reference = true;
             return Ok(false);
         }
-        let patience = runs_per_failure(self.original_hits);
+        // A plan with fewer delayed lines can fail more often than the original.
+        let patience = runs_per_failure(self.original_hits).min(runs_per_failure(self.best.seen));
         let is_decided = |seen| fails_repeatedly(seen, patience).is_some();
         let runs_max = patience * (REPRODUCTIONS + 1);
         let mut trial = self
@@ -79,6 +82,26 @@ impl Judge for RunJudge<'_> {
         }
         trial.discard()?;
         Ok(is_accepted)
+    }
+
+    fn find_failing(&mut self, plans: &[Plan], change: &str) -> Result<Option<usize>, Stop> {
+        if self.reference.is_none() && !plans.iter().all(|plan| self.is_safe(plan)) {
+            self.lacked_reference = true;
+            return Ok(None);
+        }
+        let mut trials: Vec<_> = plans.iter().cloned().map(Trial::of).collect();
+        let failing = |trials: &[Trial]| trials.iter().position(|trial| trial.seen.shown > 0);
+        self.tester.run(
+            change,
+            Build::Tested,
+            &mut trials,
+            1,
+            self.single_runs_deadline,
+            |trials| failing(trials).is_some(),
+        )?;
+        let index = failing(&trials);
+        trials.into_iter().try_for_each(Trial::discard)?;
+        Ok(index)
     }
 }
 

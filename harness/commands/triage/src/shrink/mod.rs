@@ -7,13 +7,14 @@ mod controls;
 mod cuts;
 mod delays;
 mod judge;
+mod page;
 mod premises;
 mod reference;
 mod search;
 mod tester;
 mod text;
 
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::path::{Path, PathBuf};
 use std::slice;
 use std::time::{Duration, Instant};
@@ -37,6 +38,7 @@ use scenarios::plan::Plan;
 use serde::Serialize;
 
 use self::cuts::Onset;
+use self::delays::HeldLine;
 use self::judge::{REPRODUCTIONS, RunJudge};
 use self::reference::Reference;
 pub use self::reference::ReferenceStores;
@@ -54,10 +56,11 @@ const CONTROL_RUNS_MAX: u64 = 20;
 
 /// The percentage of the time limit by which each phase ends. The original plan runs on until it has reproduced.
 const ORIGINAL_END: u32 = 10;
+const SINGLE_RUNS_END: u32 = 62;
 const SEARCH_END: u32 = 74;
-const REFERENCE_END: u32 = 80;
-const SCRIPT_END: u32 = 88;
-const CONTROL_END: u32 = 98;
+const CONTROL_END: u32 = 85;
+const REFERENCE_END: u32 = 91;
+const SCRIPT_END: u32 = 98;
 
 /// The result of shrinking, as `--json` prints it.
 #[derive(Debug, Default, Serialize)]
@@ -82,6 +85,8 @@ pub struct Shrunk {
     #[serde(skip)]
     lacked_reference: bool,
     controls: Vec<PlanRate>,
+    /// The few lines at which the smallest plan holds threads.
+    held_lines: Vec<HeldLine>,
     dir: Option<PathBuf>,
     page: Option<PathBuf>,
     script: Option<PathBuf>,
@@ -240,10 +245,24 @@ impl Shrinker<'_> {
         }
         let has_time = Instant::now() < self.deadline(SEARCH_END);
         let original = best.plan.clone();
-        match self.search(&mut best, references) {
+        let mut reference = None;
+        let end = self
+            .choose_reference(&original, references)
+            .and_then(|chosen| {
+                reference = chosen;
+                self.search(&mut best, reference)
+            });
+        match end {
             Ok(()) => self.result.complete = true,
             Err(Stop::OutOfTime) => {}
             Err(Stop::Error(error)) => self.note_interruption(Err(error))?,
+        }
+        while let Some(control) = self.run_controls(&mut best)? {
+            std::mem::replace(&mut best, control).discard()?;
+        }
+        if let Some(reference) = reference {
+            let end = self.confirm_reference(reference, &best.plan);
+            self.note_interruption(end)?;
         }
         self.result.is_smaller = best.plan != original;
         self.result.smallest = Some(PlanRate::new(size(&best.plan), best.seen));
@@ -289,8 +308,9 @@ impl Shrinker<'_> {
 
     fn run_original(&mut self, plan: Plan) -> anyhow::Result<Trial> {
         let mut trial = Trial::of(plan);
-        let (soon, deadline) = (self.deadline(ORIGINAL_END), self.deadline(CONTROL_END));
-        let enough = |Trial { seen, .. }: &Trial| {
+        let (soon, deadline) = (self.deadline(ORIGINAL_END), self.deadline(SCRIPT_END));
+        let enough = |trials: &[Trial]| {
+            let seen = trials[0].seen;
             seen.shown >= REPRODUCTIONS || (seen.shown > 0 && Instant::now() >= soon)
         };
         let end = self.tester.run(
@@ -317,7 +337,6 @@ impl Shrinker<'_> {
                 .tester
                 .passes_on(reference, plan, 1, self.deadline(SEARCH_END))?;
             if passes.ok_or(Stop::OutOfTime)? {
-                self.result.passes_on = Some(reference.name.clone());
                 return Ok(Some(reference));
             }
             self.result.unfit_references.push(reference.name.clone());
@@ -326,9 +345,8 @@ impl Shrinker<'_> {
     }
 
     /// Replaces `best`, which is the original plan, with each smaller plan that fails repeatedly.
-    fn search(&mut self, best: &mut Trial, references: &[Reference]) -> Result<(), Stop> {
+    fn search(&mut self, best: &mut Trial, reference: Option<&Reference>) -> Result<(), Stop> {
         let mut plan = best.plan.clone();
-        let reference = self.choose_reference(&plan, references)?;
         let run = best
             .run
             .as_ref()
@@ -345,27 +363,26 @@ impl Shrinker<'_> {
             original: &plan,
             original_hits: best.seen,
             deadline: self.deadline(SEARCH_END),
+            single_runs_deadline: self.deadline(SINGLE_RUNS_END),
             best,
             lacked_reference: false,
         };
         let end = search::search(&plan, onset, &mut judge);
         self.result.lacked_reference = judge.lacked_reference;
-        // The result names the reference only once that has passed the smallest plan too.
-        let name = self.result.passes_on.take();
-        if let Some(reference) = reference
-            && !matches!(end, Err(Stop::Error(_)))
-            && self
-                .tester
-                .passes_on(reference, &best.plan, 1, self.deadline(REFERENCE_END))?
-                == Some(true)
-        {
-            self.result.passes_on = name;
-            self.result.reference_release = Some(reference.describe());
-        }
         end
     }
 
-    /// Tests the script, makes the control runs, and writes the page into the directory of the kept run.
+    /// The result names the reference only once that has passed the smallest plan too.
+    fn confirm_reference(&mut self, reference: &Reference, plan: &Plan) -> anyhow::Result<()> {
+        let deadline = self.deadline(REFERENCE_END);
+        if self.tester.passes_on(reference, plan, 1, deadline)? == Some(true) {
+            self.result.passes_on = Some(reference.name.clone());
+            self.result.reference_release = Some(reference.describe());
+        }
+        Ok(())
+    }
+
+    /// Tests the script, and writes the page into the directory of the kept run.
     fn write_issue(&mut self, best: &Trial, dir: &Path) -> anyhow::Result<()> {
         let plan = &best.plan;
         pass_on(self.tester.target, dir)?;
@@ -375,24 +392,8 @@ impl Shrinker<'_> {
         let judgement = only_headline(only_wanted(judgement, self.tester.target));
         let mut issue = Issue::new(plan, &judgement, &story);
         self.try_script(plan, &mut issue)?;
-        self.run_controls(plan)?;
-        let mut summary = format!("The smallest plan found: {}.", size(plan));
-        if let Some(name) = &self.result.reference_release {
-            let _ = write!(summary, " It passes on {name}.");
-        }
-        let controls = self
-            .result
-            .controls
-            .iter()
-            .filter(|control| control.runs > 0);
-        for (index, control) in controls.enumerate() {
-            let heading = if index == 0 {
-                " How often control runs had the failure:\n"
-            } else {
-                ""
-            };
-            let _ = write!(summary, "{heading}\n* {control}");
-        }
+        self.result.held_lines = delays::name_lines(plan, dir)?;
+        let summary = self.result.describe_plan(plan);
         let command = reproduce_command(short_path(dir), plan);
         issue.write(
             dir,
@@ -401,6 +402,7 @@ impl Shrinker<'_> {
             &reproduce_elsewhere("report.html", plan),
         )?;
         let script = match issue.script_runs() {
+            Ok(runs) if !runs.has_reproduced() => format!("none, because it {runs}"),
             Ok(runs) if self.result.script_omits.is_empty() => format!("{SCRIPT} {runs}"),
             Ok(runs) => format!("{SCRIPT} omits a part of the plan, and {runs}"),
             Err(why) => format!("none, because {why}"),
@@ -412,7 +414,7 @@ impl Shrinker<'_> {
             rows::command("Reproduce", &command),
         ]);
         self.print_result(&lines);
-        self.result.script = issue.script_runs().is_ok().then(|| dir.join(SCRIPT));
+        self.result.script = Some(dir.join(SCRIPT)).filter(|path| path.exists());
         self.result.page = Some(dir.join(PAGE));
         self.result.dir = Some(dir.to_owned());
         Ok(())
@@ -429,8 +431,10 @@ impl Shrinker<'_> {
         Ok(())
     }
 
-    /// Measures the plan's reproduction rate without each of its faults, and with all of them.
-    fn run_controls(&mut self, plan: &Plan) -> anyhow::Result<()> {
+    /// Measures the plan's reproduction rate without each of its faults, and with all of them. Stops at a control that
+    /// fails repeatedly, and returns it.
+    fn run_controls(&mut self, best: &mut Trial) -> anyhow::Result<Option<Trial>> {
+        let plan = &best.plan;
         let without = controls::control_plans(plan)
             .into_iter()
             .filter(|(_, control)| premises::keeps_failed_step(self.tester.target, plan, control))
@@ -443,15 +447,23 @@ impl Shrinker<'_> {
             &mut trials,
             CONTROL_RUNS_MAX,
             self.deadline(CONTROL_END),
-            |_| false,
+            |trials| controls::find_adoptable(plan, trials).is_some(),
         );
+        self.note_interruption(end)?;
+        if let Some(index) = controls::find_adoptable(plan, &trials) {
+            return Ok(Some(trials.swap_remove(index)));
+        }
+        if let Some(whole) = trials.last() {
+            best.seen.shown += whole.seen.shown;
+            best.seen.runs += whole.seen.runs;
+        }
         for (label, trial) in labels.into_iter().zip(trials) {
             // An inconclusive run does not show that the failure is gone.
             let runs = trial.seen.runs - trial.inconclusive;
             let control = PlanRate::new(label, HitCount { runs, ..trial.seen });
             self.result.controls.push(control);
         }
-        self.note_interruption(end)
+        Ok(None)
     }
 }
 
@@ -519,7 +531,7 @@ fn size(plan: &Plan) -> String {
     let seconds = plan.traffic.time_ms as f64 / 1e3;
     let s = |count: u64| if count == 1 { "" } else { "s" };
     format!(
-        "{steps}; {clients} client{}, {members} member{}, {seconds:.1} s",
+        "{steps}; {clients} client{}, {members} member{}, {seconds:.1} s of traffic",
         s(clients as u64),
         s(members.into())
     )

@@ -97,6 +97,7 @@ impl Reference {
     pub(super) fn prepare(&self, plan: &Plan, out: &Path) -> anyhow::Result<PreparedRun> {
         let mut plan = plan.clone();
         plan.planted = None;
+        plan.widen_delays_to_files();
         plan.replace_tested_store(&self.subject.pin.spec);
         let start = if plan.under_test.is_some() {
             resolve(&plan.store.spec, &plan.store.without)?

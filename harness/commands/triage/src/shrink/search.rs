@@ -1,14 +1,16 @@
 //! Chooses the smaller plans to try, by delta debugging.
 //!
 //! Each attempt costs real runs, and the time may end after any of them. So the reductions that gain most come first: whole
-//! episodes, then the settings, then single steps, and last the traffic.
+//! episodes, then the settings, then single steps, and last the traffic. The lines of delays come early, since a plan with
+//! fewer of them fails more often, which speeds up all later attempts.
 
 use std::collections::BTreeSet;
 
+use checker::history::words::count;
 use scenarios::plan::{Action, Plan};
 
 use super::cuts::{Onset, count_episodes, large_cuts, without_episodes};
-use super::delays::{count_lines, without_lines};
+use super::delays::{count_lines, split_lines};
 
 /// A kind of plan element that can be removed: its name, a function that counts them, and one that removes some.
 type Part = (
@@ -34,7 +36,6 @@ const OPERATIONS: Part = (
     |plan| plan.sent_operations().len(),
     Plan::without_operations,
 );
-const LINES: Part = ("delayed lines", count_lines, without_lines);
 
 /// A description, and a function that removes a setting if the plan has it.
 type Setting = (&'static str, fn(&Plan) -> Option<Plan>);
@@ -71,6 +72,9 @@ fn without_delays(plan: &Plan) -> Option<Plan> {
 /// A shorter plan is not halved: that saves little, and turns its delays into races.
 const HALVED_MS_MIN: u64 = 1_500;
 
+/// The lines of delays are divided until no part has failed this many times in a row.
+const SPLITS_MAX: usize = 4;
+
 /// Why a search ended early.
 #[derive(Debug)]
 pub(super) enum Stop {
@@ -87,6 +91,9 @@ impl From<anyhow::Error> for Stop {
 pub(super) trait Judge {
     /// Whether a plan still has the failure. The last plan that does is the result of the search.
     fn accepts(&mut self, plan: &Plan, change: &str) -> Result<bool, Stop>;
+
+    /// Runs each plan at most once, and returns the index of one that had the failure. That does not accept it.
+    fn find_failing(&mut self, plans: &[Plan], change: &str) -> Result<Option<usize>, Stop>;
 }
 
 pub(super) fn search(plan: &Plan, onset: Option<Onset>, judge: &mut dyn Judge) -> Result<(), Stop> {
@@ -100,10 +107,13 @@ pub(super) fn search(plan: &Plan, onset: Option<Onset>, judge: &mut dyn Judge) -
             break;
         }
     }
+    if search.plan().has_delays() {
+        search.remove_settings()?;
+        search.narrow_lines()?;
+    }
     search.remove(EPISODES)?;
     search.remove_settings()?;
-    // With fewer lines, each is held more often, so the failure becomes easier to reproduce.
-    search.remove(LINES)?;
+    search.narrow_lines()?;
     search.remove(STEPS)?;
     search.remove_members()?;
     for part in [OPERATIONS, CLIENTS, WATCHERS] {
@@ -146,6 +156,35 @@ impl Search<'_> {
         for (change, without) in SETTINGS {
             if let Some(smaller) = without(self.plan()) {
                 self.attempt(smaller, change)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Follows whichever part of the delayed lines fails. One failure proves that a part suffices, so only the last part
+    /// has to fail repeatedly.
+    fn narrow_lines(&mut self) -> Result<(), Stop> {
+        let mut failed: Vec<Plan> = Vec::new();
+        let mut misses = 0;
+        while misses < SPLITS_MAX {
+            let plan = failed.last().unwrap_or(&self.smallest);
+            let lines = count_lines(plan);
+            if lines <= 1 {
+                break;
+            }
+            let mut parts = split_lines(plan, misses);
+            let change = format!("parts of {lines} delayed lines");
+            if let Some(index) = self.judge.find_failing(&parts, &change)? {
+                failed.push(parts.swap_remove(index));
+                misses = 0;
+            } else {
+                misses += 1;
+            }
+        }
+        for plan in failed.into_iter().rev() {
+            let change = count(count_lines(&plan), "delayed line");
+            if self.attempt(plan, &change)? {
+                break;
             }
         }
         Ok(())
@@ -226,6 +265,10 @@ pub(super) mod tests {
                 self.smallest = Some(plan.clone());
             }
             Ok(fails)
+        }
+
+        fn find_failing(&mut self, plans: &[Plan], _: &str) -> Result<Option<usize>, Stop> {
+            Ok(plans.iter().position(self.fails))
         }
     }
 

@@ -97,7 +97,7 @@ impl PlanTester<'_> {
             slice::from_mut(&mut trial),
             most,
             deadline,
-            |trial| enough(trial.seen),
+            |trials| enough(trials[0].seen),
         )?;
         Ok(trial)
     }
@@ -123,7 +123,7 @@ impl PlanTester<'_> {
             slice::from_mut(&mut trial),
             runs,
             deadline,
-            has_missed,
+            |trials| has_missed(&trials[0]),
         )?;
         let has_passed = trial.passed == runs;
         let is_decided = has_passed || has_missed(&trial);
@@ -131,7 +131,7 @@ impl PlanTester<'_> {
         Ok(is_decided.then_some(has_passed))
     }
 
-    /// Runs the trials' plans in turn, each at most `most` times, until all have `enough` runs or the deadline passes.
+    /// Runs the trials' plans in turn, each at most `most` times, until they have `enough` runs or the deadline passes.
     /// A run that the deadline cuts short is not counted. The trials keep their results even if an error follows.
     pub(super) fn run(
         &self,
@@ -140,12 +140,12 @@ impl PlanTester<'_> {
         trials: &mut [Trial],
         most: u64,
         deadline: Instant,
-        enough: impl Fn(&Trial) -> bool,
+        enough: impl Fn(&[Trial]) -> bool,
     ) -> anyhow::Result<()> {
         let progress = &self.progress;
         progress.now(label);
         let (count, trials) = (trials.len(), RefCell::new(trials));
-        let is_open = || Instant::now() < deadline && !trials.borrow().iter().all(&enough);
+        let is_open = || Instant::now() < deadline && !enough(&trials.borrow());
         let runs = (0..most).flat_map(|_| 0..count).take_while(|_| is_open());
         let runs = runs.map(|index| (index, trials.borrow()[index].plan.clone()));
         let execute = |(_, plan): &mut (usize, Plan)| self.run_once(build, plan, deadline);

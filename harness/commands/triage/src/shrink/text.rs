@@ -4,6 +4,7 @@
 //!
 //! - `exit` is the exit code, and `complete` says whether the search finished.
 //! - `original`, `smallest` and `controls` are plans, each with `plan`, `runs` and `reproduced`.
+//! - `held_lines` has the `line` and `function` at which the smallest plan holds threads, if those are few.
 //! - `passes_on` is the reference that passed the original and the smallest plan, or `null`.
 //! - `dir`, `page` and `script` are paths, or `null`.
 //! - `script_runs` has the counts `runs`, `reproduced` and `could_not_run`, and the script's `output`.
@@ -60,6 +61,11 @@ impl Shrunk {
         }
         lines.push(rows::labelled("Original", &self.original.brief()));
         lines.extend(smaller.map(|smallest| rows::labelled("Smallest", &smallest.brief())));
+        for (index, held) in self.held_lines.iter().enumerate() {
+            let label = if index == 0 { "Held only at" } else { "" };
+            let place = format!("{} in {}", held.line, held.function);
+            lines.push(rows::labelled(label, &place));
+        }
         lines.extend(
             self.passes_on
                 .iter()

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use checker::history::go_trace;
 use reports::{StackFrame, StackGroup};
 
 const GROUPS_MAX: usize = 50;
@@ -48,26 +49,21 @@ fn parse_state(line: &str) -> Option<String> {
     state.split([',', ']']).next().map(String::from)
 }
 
-/// Parses pairs of a call and an indented source location. Omits arguments and the frames of Go's runtime.
+/// Omits the frames of Go's runtime.
 fn parse_frames(lines: impl Iterator<Item = String>) -> Vec<StackFrame> {
-    const OMITTED: [&str; 4] = ["runtime.", "internal/", "sync.runtime_", "created by "];
-    let (mut frames, mut call) = (Vec::new(), String::new());
-    for line in lines {
-        let Some(location) = line.strip_prefix('\t') else {
-            call = line;
-            continue;
-        };
-        if frames.len() < FRAMES_MAX
-            && !OMITTED.iter().any(|start| call.starts_with(start))
-            && let Some((function, _)) = call.rsplit_once('(')
-        {
-            frames.push(StackFrame {
-                function: function.rsplit('/').next().unwrap_or(function).to_owned(),
-                location: location.split(' ').next().unwrap_or(location).to_owned(),
-            });
-        }
-    }
-    frames
+    const OMITTED: [&str; 3] = ["runtime.", "internal/", "sync.runtime_"];
+    let mut frames = go_trace::parse_frames(lines);
+    frames.retain(|frame| {
+        !OMITTED
+            .iter()
+            .any(|start| frame.function.starts_with(start))
+    });
+    frames.truncate(FRAMES_MAX);
+    let shorten = |frame: go_trace::Frame| StackFrame {
+        function: frame.symbol().to_owned(),
+        location: frame.location,
+    };
+    frames.into_iter().map(shorten).collect()
 }
 
 #[cfg(test)]
