@@ -23,8 +23,8 @@ and members, then less time. The plan must pass on a build that passes the origi
 all that its expectations and limits may depend on. Finally, each remaining kind of fault is removed in turn to \
 measure its effect.
 
-Writes README.md, a page to paste into an issue, and reproduce.sh, which needs only etcd, bash and curl. The \
-page states how often that script reproduced the failure.
+If the failure needs delays, they are narrowed to a few source lines. Writes README.md, a page to paste into an \
+issue. Also writes reproduce.sh, which needs only etcd, bash and curl, if that script has reproduced the failure.
 
 Exit codes: 0 a plan was found and its run directory is printed, 1 the violation did not reproduce, 2 stopped \
 by Ctrl-C or SIGTERM (the smallest plan so far is kept and printed), or no time was left for the search.";

@@ -205,3 +205,47 @@ fn a_token_that_outlives_its_password_fails_the_job() {
     assert_eq!(code, 1, "{printed}");
     assert!(printed.contains("with a token from before"), "{printed}");
 }
+
+const LEASE_LOOKUPS: &str = "cluster.members = 1
+    [traffic]
+    profile = 'writes'
+    time = '1 s'
+    clients = 2
+    rate = 50
+    keys = 3
+    weights = { put_lease = 50, lease_time_to_live = 50 }";
+
+#[test]
+#[ignore = "needs etcd 3.7.5"]
+fn every_summary_of_a_panic_has_its_frames() {
+    let gauntlet = Gauntlet::new();
+    write_build_without(&gauntlet, "etcdserver.(*EtcdServer).LeaseTimeToLive");
+    write_scenario(&gauntlet, LEASE_LOOKUPS);
+    let (code, printed) = job(&gauntlet, &["mine.toml"]);
+    assert_eq!(code, 1, "{printed}");
+    let function = "v3rpc.(*LeaseServer).LeaseTimeToLive";
+    assert!(
+        printed.contains(&format!("m1 crashed in {function}.")),
+        "{printed}"
+    );
+
+    let shrink = "shrink runs --store ./etcd --for 20s --out small --json";
+    let output = gauntlet.call(&shrink.split(' ').collect::<Vec<_>>());
+    let shrunk: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let page = shrunk["page"].as_str().unwrap();
+    let frame = format!("{function} (lease.go:");
+    assert!(printed.contains(&frame), "{printed}");
+    for file in ["runs/index.html", "runs/junit_gauntlet.xml", page] {
+        assert!(
+            text(&gauntlet.out.path().join(file)).contains(&frame),
+            "{file}"
+        );
+    }
+    let page = text(&gauntlet.out.path().join(page));
+    assert!(
+        page.starts_with(&format!("# m1 crashed in `{function}`\n")),
+        "{page}"
+    );
+    let first_command = page.split("```sh\n").nth(1).unwrap();
+    assert!(first_command.starts_with("gauntlet reproduce"), "{page}");
+}

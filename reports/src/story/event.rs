@@ -13,6 +13,7 @@ use checker::history::{FaultAction, How, ProcessEvent, ProcessEventKind};
 use checker::verdict::{FindingKind, Guarantee};
 
 use super::crashes::{JUST_AFTER_NS, Locator};
+use super::guarantees::violations;
 use super::violation::{Violation, defect_of, is_divergence};
 use super::{Proof, Trigger};
 use crate::clock::moment;
@@ -62,7 +63,10 @@ pub(super) fn before(
             last_event(recorded, member, violation, since, logs)
                 .or_else(|| last_cut_link(recorded, member, since))
         })
-        .filter(|event| is_blamed && is_lasting || since.saturating_sub(event.until) <= RECENT_NS)
+        .filter(|event| {
+            let is_recent = since.saturating_sub(event.until) <= RECENT_NS;
+            is_recent || is_blamed && is_lasting || has_diverged(recorded, &event.member)
+        })
         .max_by_key(|event| event.from)
         .map(|event| {
             (
@@ -73,6 +77,11 @@ pub(super) fn before(
                 event.sentence,
             )
         })
+}
+
+fn has_diverged(recorded: &Recorded<'_>, member: &String) -> bool {
+    let mut findings = violations(recorded.report.judgement, Guarantee::Converges);
+    findings.any(|finding| finding.odd.contains(member))
 }
 
 /// The earliest time at which routine maintenance can bear on the violation. A race needs it to overlap the requests or

@@ -1,6 +1,6 @@
 //! Describes a request and its response in a few words.
 
-use checker::history::words::{Detail, and, printable, range, request};
+use checker::history::words::{self, Detail, and, printable, range, request};
 use checker::history::{
     self, Bytes, ClusterRequest, ErrorOrigin, KeyValue, MaintenanceRequest, Member, Outcome,
     PutRequest, PutResponse, RangeResponse, Response, TxnOp, TxnOpResponse, TxnRequest,
@@ -60,6 +60,30 @@ pub(super) fn describe(op: &Op<'_>, focus: Focus<'_>) -> String {
         }
         (history::Request::Txn(txn), Some(Response::Txn(answer))) => of_txn(txn, answer, focus),
         (history::Request::Txn(txn), None) => (changes(&txn.success, focus), describe_failure(op)),
+        (
+            _,
+            Some(Response::Accounts {
+                auth_revision: Some(revision),
+                ..
+            }),
+        ) => {
+            let listed = words::answer(op.outcome, SHORT);
+            (
+                verb(op.request, focus),
+                format!("{listed}, auth revision {revision}"),
+            )
+        }
+        (
+            _,
+            Some(
+                Response::Accounts { .. }
+                | Response::Downgrade { .. }
+                | Response::HashKv(_)
+                | Response::Leases { .. }
+                | Response::Observe { .. }
+                | Response::Snapshot { .. },
+            ),
+        ) => (verb(op.request, focus), words::answer(op.outcome, SHORT)),
         (_, Some(response)) => (verb(op.request, focus), describe_response(response, focus)),
         (_, None) => (verb(op.request, focus), describe_failure(op)),
     };
@@ -201,7 +225,11 @@ fn list_keys(keys: &[Bytes]) -> String {
 fn list_members(members: &[Member]) -> String {
     let names = members.iter().map(|member| {
         let prefix = if member.learner { "learner " } else { "" };
-        format!("{prefix}{}", printable(&member.name))
+        match member.name.as_str() {
+            // A member has no name until it has started.
+            "" => format!("{prefix}{:x}", member.id),
+            name => format!("{prefix}{}", printable(name)),
+        }
     });
     let mut names: Vec<_> = names.collect();
     names.sort_by_key(|name| (name.len(), name.clone()));

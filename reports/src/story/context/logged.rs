@@ -11,7 +11,7 @@ use crate::recorded::Recorded;
 use crate::{LogEntry, LogEvent, LogLevel, StackFrame, clip, clock};
 
 /// Parts of the source locations or messages of the warnings that follow any restart, partition or overload.
-const ROUTINE: [&str; 16] = [
+const ROUTINE: [&str; 17] = [
     "rafthttp",
     "etcdhttp",
     "/health",
@@ -26,6 +26,7 @@ const ROUTINE: [&str; 16] = [
     "likely overloaded",
     "grpc",
     "file permission",
+    "setting up serving",
     "simple token is not",
     "unrecognized environment variable",
 ];
@@ -150,8 +151,12 @@ impl<'a> Group<'a> {
         let is_late = entry.at > focus.at.saturating_add(2 * SECOND);
         let is_unusual =
             self.entries.len() <= UNUSUAL_TIMES_MAX || is_distinctive && focus.has_sound_peers;
-        let is_routine =
-            !is_unusual || mentions(entry, &ROUTINE) || is_during_setup(recorded, entry);
+        let is_due_to_holds =
+            recorded.report.plan.has_delays() && entry.message.contains("took too long");
+        let is_routine = !is_unusual
+            || is_due_to_holds
+            || mentions(entry, &ROUTINE)
+            || is_during_setup(recorded, entry);
         let relevance = match entry.level {
             LogLevel::Fatal => Relevance::Severe,
             LogLevel::Error if is_routine => Relevance::Routine,

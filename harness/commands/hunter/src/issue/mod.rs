@@ -179,8 +179,8 @@ impl<'a> Issue<'a> {
         omissions(self.plan)
     }
 
-    /// Writes the page and, if it has reproduced the failure, the script. `rate` is the plan's reproduction rate, `summary` describes the plan in
-    /// Markdown, and `command` reruns it from the run's `report.html`.
+    /// Writes the page and, if it has reproduced the failure, the script. `rate` is the plan's reproduction rate, `summary`
+    /// describes the plan in Markdown, and `command` reruns it from the run's `report.html`.
     pub fn write(
         &self,
         dir: &Path,

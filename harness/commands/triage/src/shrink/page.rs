@@ -31,11 +31,14 @@ impl Shrunk {
             lines,
         );
         let controls = self.controls.iter().filter(|control| control.runs > 0);
-        write_list(
-            &mut text,
-            "How often control runs had the failure:",
-            controls.map(ToString::to_string),
-        );
+        // The last control is the whole plan, whose rate the page has already given.
+        if controls.clone().count() > 1 {
+            write_list(
+                &mut text,
+                "How often control runs had the failure:",
+                controls.map(ToString::to_string),
+            );
+        }
         text
     }
 }
