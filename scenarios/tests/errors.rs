@@ -380,8 +380,6 @@ fn unknown_scenario_is_rejected_with_suggestions() {
             "defrag-crsh",
             r#"; did you mean "defrag-crash" or "defrag-snapshot"?"#,
         ),
-        ("14685", r#"; did you mean "defrag-crash"?"#),
-        ("#14685", r#"; did you mean "defrag-crash"?"#),
         ("zzz", "."),
     ] {
         assert_eq!(

@@ -60,11 +60,12 @@ struct Meaning {
 impl Meaning {
     fn of(name: &str) -> Option<Self> {
         let is_path = name.contains('/') || name.ends_with(".toml");
+        let is_nemesis = |name| nemeses().iter().any(|nemesis| nemesis.name == name);
         let (what, arguments) = if super::ci::is_suite(name) {
             ("a suite", format!("ci --suite {name}"))
         } else if !is_path && scenarios::find(name).is_ok() {
             ("a scenario", format!("run {}", quoted(name)))
-        } else if nemeses().iter().any(|nemesis| nemesis.name == name) {
+        } else if name.split(',').all(is_nemesis) {
             ("a nemesis", format!("run --nemesis {name}"))
         } else if workloads().iter().any(|workload| workload.name == name) {
             (
@@ -91,15 +92,22 @@ impl Meaning {
     }
 }
 
-/// Accepts an ID in the forms `14685`, `#14685` and `etcd#14685`, and the URL of an issue or a pull request.
-fn find_bug(name: &str) -> Option<&'static Bug> {
-    let id = if name.starts_with("https://") {
-        name.trim_end_matches('/').rsplit('/').next()?
-    } else {
-        name.rsplit('#').next()?
-    };
-    let mut bugs = bugs::record().iter();
-    bugs.find(|bug| bug.id.trim_start_matches("PR ") == id)
+/// The number in `14685`, `#14685`, `etcd-14685`, `issue14685`, or the URL of an issue or a pull request.
+fn issue_number(name: &str) -> Option<&str> {
+    let name = name.trim_end_matches('/');
+    let prefix = name.trim_end_matches(|char: char| char.is_ascii_digit());
+    let word = prefix.trim_end_matches(['#', '-', ' ']).to_lowercase();
+    let is_issue =
+        matches!(word.as_str(), "" | "etcd" | "issue" | "pr") || word.starts_with("https://");
+    (is_issue && prefix != name).then(|| &name[prefix.len()..])
+}
+
+/// The known bug with this ID, or with the number of this issue or pull request.
+pub(super) fn find_bug(name: &str) -> Option<&'static Bug> {
+    bugs::find(name).or_else(|| {
+        let number = issue_number(name)?;
+        bugs::find(number).or_else(|| bugs::find(&format!("PR {number}")))
+    })
 }
 
 /// Says what an argument is instead of a scenario, and where to pass it.
@@ -115,6 +123,10 @@ pub(super) fn for_scenario(name: &str) -> Option<String> {
     } else if is_stored_run(name) {
         let path = quoted(name);
         format!("{name} is not a scenario: to repeat a stored run, use gauntlet reproduce {path}")
+    } else if let Some(number) = issue_number(name) {
+        format!(
+            "no scenario {name:?}, and no known bug has the number {number}: see gauntlet list --bugs"
+        )
     } else {
         format!(
             "{name} is a store, not a scenario: pass {}",

@@ -101,10 +101,7 @@ fn named_bug(args: &Args) -> anyhow::Result<Option<&'static Bug>> {
         return Ok(None);
     };
     let id = name.trim_start_matches('#');
-    let bug = bugs::record()
-        .iter()
-        .find(|bug| bug.id == id || bug.id.strip_prefix("PR ") == Some(id));
-    match bug {
+    match super::hints::find_bug(name) {
         None if args.bugs => {
             let ids: Vec<_> = bugs::record().iter().map(|bug| bug.id.as_str()).collect();
             Err(usage(format!(

@@ -64,6 +64,10 @@ fn near_misses_get_a_hint() {
         ("pause", "gauntlet run --nemesis pause"),
         ("explore", "gauntlet ci --suite explore"),
         ("14685", "gauntlet run defrag-crash"),
+        ("run kill,pause", "gauntlet run --nemesis kill,pause"),
+        ("run issue14685", "gauntlet run defrag-crash"),
+        ("run 14382", "14382 is a known bug"),
+        ("run 99999", "no known bug has the number 99999"),
         ("run etcd#14685", "gauntlet run defrag-crash"),
         (
             "run https://github.com/etcd-io/etcd/pull/14685",

@@ -180,7 +180,12 @@ fn test_prints_json_for_a_store_that_panics_at_its_first_start() {
         (output.status.code(), &result["exit"]),
         (Some(1), &1.into())
     );
-    assert_eq!(result["store"], "m1 crashed.");
+    // The first crash ends the start, so it depends on timing how many other members have crashed by then.
+    let headline = result["store"].as_str().unwrap();
+    assert!(
+        headline.starts_with("m1") && headline.ends_with(" crashed."),
+        "{headline}"
+    );
 }
 
 #[test]
@@ -340,8 +345,9 @@ fn an_audit_reports_a_store_that_panics_in_a_proof() {
         .unwrap();
     let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert_eq!(output.status.code(), Some(1), "{printed}");
+    let unwrapped = printed.split_whitespace().collect::<Vec<_>>().join(" ");
     assert!(
-        printed.contains("matches no known bug: m1 crashed"),
+        unwrapped.contains("matches no known bug: m1") && unwrapped.contains(" crashed. See"),
         "{printed}"
     );
     assert!(!printed.contains("proven by"), "{printed}");

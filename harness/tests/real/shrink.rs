@@ -128,16 +128,29 @@ fn a_shrunk_plan_keeps_the_premise_of_its_expectation() {
     }
 }
 
-/// The plan would run for an hour.
 #[test]
 fn the_time_limit_stops_a_run_of_a_liveness_failure() {
+    assert_no_run_finishes("--for=1s", |plan| plan.traffic.time_ms = 3_600_000);
+}
+
+#[test]
+#[ignore = "needs ptrace"]
+fn the_time_limit_stops_the_restarts_from_crash_states() {
+    assert_no_run_finishes("--for=20s", |plan| {
+        plan.traffic.time_ms = 3_000;
+        plan.cluster.crash_states = 20_000;
+    });
+}
+
+/// Shrinks a liveness failure whose plan `lengthen` has made much longer than the time limit.
+fn assert_no_run_finishes(limit: &str, lengthen: fn(&mut Plan)) {
     let gauntlet = Gauntlet::new();
     let (runs, _) = gauntlet.run(&["steady", "--store=embedded", "--members=1", "--time=1s"]);
     let dir = runs[0]["dir"].as_str().unwrap();
     let [plan_file, verdict_file] =
         ["plan.toml", "verdict.json"].map(|name| Path::new(dir).join(name));
     let mut plan = Plan::from_toml("plan.toml", &text(&plan_file)).unwrap();
-    plan.traffic.time_ms = 3_600_000;
+    lengthen(&mut plan);
     std::fs::write(plan_file, plan.to_toml()).unwrap();
     let mut verdict: serde_json::Value = serde_json::from_str(&text(&verdict_file)).unwrap();
     verdict["verdict"] = "inconclusive".into();
@@ -146,7 +159,7 @@ fn the_time_limit_stops_a_run_of_a_liveness_failure() {
     checks.find(|check| check["guarantee"] == "live").unwrap()["verdict"] = "violated".into();
     std::fs::write(verdict_file, verdict.to_string()).unwrap();
 
-    let output = gauntlet.call(&["shrink", dir, "--for=1s", "--jobs=1", "--json"]);
+    let output = gauntlet.call(&["shrink", dir, limit, "--jobs=1", "--json"]);
     assert_eq!(output.status.code(), Some(2), "{output:?}");
     assert!(String::from_utf8_lossy(&output.stderr).contains("violated (live)"));
     let result: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();

@@ -144,6 +144,7 @@ fn details(recorded: &Recorded<'_>, violation: &Violation<'_>) -> Vec<String> {
             sentences.extend(describe_revisions(finding))
         }
         Guarantee::Durable => sentences.extend(describe_lost_writes(finding)),
+        Guarantee::Watch => sentences.extend(describe_wrong_event(finding)),
         Guarantee::AuthConsistent => {
             sentences.extend(describe_permission_change(recorded, finding))
         }
@@ -175,6 +176,17 @@ fn details(recorded: &Recorded<'_>, violation: &Violation<'_>) -> Vec<String> {
         _ => {}
     }
     sentences
+}
+
+/// What a watch received and what was right, if an event has a wrong field. The proof has room for neither.
+fn describe_wrong_event(finding: &Finding) -> Option<String> {
+    use FindingKind::{IsCreate, PrevKv, Reliable};
+    let has_wrong_field = matches!(finding.finding_kind()?, IsCreate | PrevKv | Reliable);
+    if !has_wrong_field || finding.facts.missing.is_some() {
+        return None;
+    }
+    let lines = finding.explanation.get(..finding.facts.rule?)?;
+    (!lines.is_empty()).then(|| printable(&lines.join(" ")))
 }
 
 /// Names the other members that broke the same rule, if the headline does not.

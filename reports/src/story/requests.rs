@@ -294,6 +294,14 @@ fn of_txn(txn: &TxnRequest, answer: &TxnResponse, focus: Focus<'_>) -> (String, 
                 };
                 Some((put(asked, focus), result))
             }
+            (TxnOp::Delete(_), TxnOpResponse::Delete(answer))
+                if focus.field == "deleted" && Some(op) == single_change(branch, focus) =>
+            {
+                Some((
+                    changes(branch, focus),
+                    format!("the count is {}", answer.deleted),
+                ))
+            }
             _ => None,
         });
     read.unwrap_or_else(|| (changes(branch, focus), "done".into()))

@@ -57,6 +57,9 @@ pub(super) fn leading(judgement: &Judgement) -> Option<(&CheckReport, &Finding)>
             .iter()
             .filter(move |check| check.verdict == verdict)
     };
+    let mut divergences = violations(judgement, Guarantee::Converges).peekable();
+    let is_culprit_unknown =
+        divergences.peek().is_some() && divergences.all(|finding| finding.odd.is_empty());
     let first = |check: &&CheckReport| {
         let finding = check.findings.first();
         let known = finding.is_some_and(|finding| finding.issue.is_some());
@@ -70,6 +73,13 @@ pub(super) fn leading(judgement: &Judgement) -> Option<(&CheckReport, &Finding)>
                     rank(Guarantee::RefusedHasNoEffect),
                     1 + rank(check.guarantee),
                 ),
+                // A wrong recovery names its member and its moment, which such a divergence cannot.
+                Some(finding)
+                    if is_culprit_unknown
+                        && finding.finding_kind() == Some(FindingKind::WrongRecovery) =>
+                {
+                    (rank(Guarantee::Converges) - 1, 1)
+                }
                 _ => (rank(check.guarantee), 0),
             },
         )

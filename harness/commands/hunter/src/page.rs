@@ -265,7 +265,7 @@ mod tests {
         for expected in [
             "exec mystore \"--dir\" \"$PWD\"",
             "ask 1 etcdserverpb.KV/Put",
-            "a\\0b",
+            r"`a\u{0}b`",
         ] {
             assert!(page.contains(expected), "{expected}: {page}");
         }

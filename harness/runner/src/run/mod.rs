@@ -222,6 +222,22 @@ pub async fn record<T>(
     record_cluster(plan, options, progress, work).await
 }
 
+/// Records the plan's own phases. Fails if they, or the restarts from crash states, have not ended by the deadline.
+#[doc(hidden)]
+pub async fn record_before(
+    plan: &Plan,
+    options: &RunOptions,
+    progress: &Progress,
+    deadline: Instant,
+) -> anyhow::Result<Driven<Tally>> {
+    let own_phases = async |admin: &Admin| phases(plan, admin, progress).await;
+    let work = async |admin: &Admin| {
+        let driven = drive(plan, admin, progress, own_phases);
+        tokio::time::timeout_at(deadline.into(), driven).await?
+    };
+    record_cluster(plan, options, progress, work).await
+}
+
 /// Runs `work` on a cluster whose members have not been started, and records it in a new run directory.
 async fn record_cluster<T>(
     plan: &Plan,

@@ -51,6 +51,9 @@ use crate::rerun::{has_failed, reproduce_command, verdict_with_guarantees};
 /// The maximum number of runs of the original plan. A failure that needs more is too rare to shrink.
 const ORIGINAL_MAX: u64 = 30;
 
+/// The original plan is first run with at most this many crash states, since their restarts can take most of its time.
+const FEW_CRASH_STATES: u32 = 40;
+
 /// The maximum number of control runs with and without each fault.
 const CONTROL_RUNS_MAX: u64 = 20;
 
@@ -231,7 +234,7 @@ impl Shrinker<'_> {
         references: &[Reference],
         options: &RunOptions,
     ) -> anyhow::Result<Exit> {
-        let mut best = self.run_original(plan)?;
+        let mut best = self.reproduce(plan)?;
         if best.run.is_none() && best.seen.runs == ORIGINAL_MAX {
             self.print_result(&[format!("✕ The violation did not reproduce in {ORIGINAL_MAX} runs, so there is nothing to shrink.")]);
             return Ok(Exit::Violated);
@@ -306,7 +309,20 @@ impl Shrinker<'_> {
         }
     }
 
-    fn run_original(&mut self, plan: Plan) -> anyhow::Result<Trial> {
+    /// The restarts follow a run and do not change it, so a plan with fewer of them still counts as the original.
+    fn reproduce(&mut self, plan: Plan) -> anyhow::Result<Trial> {
+        if plan.cluster.crash_states > FEW_CRASH_STATES {
+            let mut quicker = plan.clone();
+            quicker.cluster.crash_states = FEW_CRASH_STATES;
+            let trial = self.run_original(quicker, REPRODUCTIONS)?;
+            if trial.run.is_some() {
+                return Ok(trial);
+            }
+        }
+        self.run_original(plan, ORIGINAL_MAX)
+    }
+
+    fn run_original(&mut self, plan: Plan, runs_max: u64) -> anyhow::Result<Trial> {
         let mut trial = Trial::of(plan);
         let (soon, deadline) = (self.deadline(ORIGINAL_END), self.deadline(SCRIPT_END));
         let enough = |trials: &[Trial]| {
@@ -317,7 +333,7 @@ impl Shrinker<'_> {
             "original plan",
             Build::Tested,
             slice::from_mut(&mut trial),
-            ORIGINAL_MAX,
+            runs_max,
             deadline,
             enough,
         );

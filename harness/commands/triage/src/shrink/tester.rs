@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::path::PathBuf;
 use std::slice;
 use std::sync::atomic::Ordering;
+use std::thread::available_parallelism;
 use std::time::Instant;
 
 use checker::known::{Likeness, Target};
@@ -12,9 +13,8 @@ use runner::campaign::odds::HitCount;
 use runner::campaign::{Jobs, Outcome, run, runtime};
 use runner::crash::{Focus, with_focus};
 use runner::run::progress::Progress;
-use runner::run::{Interrupted, RunOptions, judging, phases, record};
+use runner::run::{Interrupted, RunOptions, judging, record_before};
 use runner::system::console::{causes, errln};
-use runner::workload::admin::Admin;
 use scenarios::plan::Plan;
 
 use super::reference::Reference;
@@ -144,6 +144,16 @@ impl PlanTester<'_> {
     ) -> anyhow::Result<()> {
         let progress = &self.progress;
         progress.now(label);
+        // A recorded run needs little processor time at first, and all of it later. More of them would only finish later.
+        let is_recorded = trials
+            .iter()
+            .any(|trial| trial.plan.cluster.crash_states > 0);
+        let jobs = match self.jobs {
+            Jobs::AsFit if is_recorded => {
+                Jobs::These(available_parallelism().map_or(1, usize::from))
+            }
+            jobs => jobs,
+        };
         let (count, trials) = (trials.len(), RefCell::new(trials));
         let is_open = || Instant::now() < deadline && !enough(&trials.borrow());
         let runs = (0..most).flat_map(|_| 0..count).take_while(|_| is_open());
@@ -174,7 +184,7 @@ impl PlanTester<'_> {
             outcome.remove()?;
             Ok(None)
         };
-        run(self.jobs, &self.options.out, runs, execute, note)
+        run(jobs, &self.options.out, runs, execute, note)
     }
 
     /// Runs a plan. `None` if the deadline came first. A harness failure is an outcome without a verdict.
@@ -189,13 +199,10 @@ impl PlanTester<'_> {
             Build::Reference(options) => options,
         };
         let quiet = Progress::new("", true);
-        let in_time = async |admin: &Admin| {
-            tokio::time::timeout_at(deadline.into(), phases(plan, admin, &quiet)).await?
-        };
         let runtime = runtime()?;
         let focus = Focus::of_target(self.target);
         let recorded = with_focus(focus, || {
-            runtime.block_on(record(plan, options, &quiet, in_time))
+            runtime.block_on(record_before(plan, options, &quiet, deadline))
         });
         let judged = recorded.and_then(|recorded| {
             let judgement = judging::judgement(&recorded.dir)?;
