@@ -68,6 +68,19 @@ fn lost_write_is_a_violation() {
 }
 
 #[test]
+fn the_wrong_key_is_the_first_of_a_finding() {
+    let mut bad = Builder::default();
+    bad.op((0, 10), 1, put("k/a", "1"), put_at(2));
+    bad.op(
+        (11, 20),
+        2,
+        list("k/"),
+        got(2, &[kv("k/a", "1", 2, 2, 1), kv("k/c", "x", 2, 2, 1)]),
+    );
+    assert_eq!(bad.violated().keys[0], "k/c");
+}
+
+#[test]
 fn revision_that_no_write_produced_is_a_violation() {
     let mut bad = Builder::default();
     bad.op((0, 10), 1, put("a", "1"), put_at(2));

@@ -5,11 +5,12 @@
 
 mod commands;
 
-use checker::history::words::printable;
+use checker::history::words::{count, printable};
 use checker::history::{CrashStates, CrashWindow, FileOperation};
 use checker::verdict::FindingKind;
 
 pub use self::commands::kept_state_commands;
+use crate::clock::moment;
 use crate::grouped;
 
 /// Says how many states were restarted.
@@ -118,7 +119,7 @@ pub(crate) fn span(window: &CrashWindow) -> String {
 }
 
 /// Says what is wrong, and which function did it or when a crash has that result.
-pub(crate) fn about(window: &CrashWindow) -> String {
+pub(crate) fn about(window: &CrashWindow, record: Option<&CrashStates>) -> String {
     let text = &window.problem.text;
     printable(&match FindingKind::from_name(&window.problem.kind) {
         _ if !window.is_about_crash() => text.clone(),
@@ -126,12 +127,42 @@ pub(crate) fn about(window: &CrashWindow) -> String {
         Some(FindingKind::WrongRecovery) if !window.wrong_rows.is_empty() => {
             format!("{} {}", window.wrong_rows, when_harmful(window))
         }
+        Some(FindingKind::WrongRecovery) if is_lasting(window) => {
+            format!("{text} {}", describe_lasting(window, record))
+        }
         _ => format!(
             "{text}{} {}",
             where_it_crashed(window),
             when_harmful(window)
         ),
     })
+}
+
+/// Whether crashes are harmful for so long that the operations at the window's ends explain nothing.
+fn is_lasting(window: &CrashWindow) -> bool {
+    const LASTING_NS: u64 = 1_000_000_000;
+    window.lost.is_none()
+        && window.first_crash.is_none()
+        && window.last.at.saturating_sub(window.first.at) > LASTING_NS
+}
+
+fn describe_lasting(window: &CrashWindow, record: Option<&CrashStates>) -> String {
+    let member = &window.member;
+    let mut text = format!(
+        "{member} recovers wrongly from {}, at times from {} to {}.",
+        count(window.bad_states as usize, "crash state"),
+        moment(window.first.at),
+        moment(window.last.at)
+    );
+    let is_earlier_wrong_commit = |other: &CrashWindow| {
+        other.member == *member && !other.wrong_rows.is_empty() && other.first.at <= window.first.at
+    };
+    if record.is_some_and(|record| {
+        record.commits > 0 && !record.windows.iter().any(is_earlier_wrong_commit)
+    }) {
+        text += " No commit with wrong rows was found before the first of them.";
+    }
+    text
 }
 
 /// A sentence after a space, if the restarted member left a stack trace.

@@ -36,7 +36,10 @@ pub(super) fn explain(
 ) {
     let mut sentences = Vec::new();
     if let Some(window) = violation.crash_window {
-        sentences.push(crate::crash_states::about(window));
+        sentences.push(crate::crash_states::about(
+            window,
+            recorded.run.crash_states(),
+        ));
         // The restarts had no part in this finding, so their result is news.
         if violation.finding.finding_kind() == Some(FindingKind::MissingSync) {
             let record = recorded.run.crash_states();
@@ -144,7 +147,10 @@ fn details(recorded: &Recorded<'_>, violation: &Violation<'_>) -> Vec<String> {
             sentences.extend(describe_revisions(finding))
         }
         Guarantee::Durable => sentences.extend(describe_lost_writes(finding)),
-        Guarantee::Watch => sentences.extend(describe_wrong_event(finding)),
+        Guarantee::Watch => {
+            sentences.extend(describe_wrong_event(finding));
+            sentences.extend(describe_new_watch(recorded, finding));
+        }
         Guarantee::AuthConsistent => {
             sentences.extend(describe_permission_change(recorded, finding))
         }
@@ -187,6 +193,24 @@ fn describe_wrong_event(finding: &Finding) -> Option<String> {
     }
     let lines = finding.explanation.get(..finding.facts.rule?)?;
     (!lines.is_empty()).then(|| printable(&lines.join(" ")))
+}
+
+/// Says that a watch had only just been created, which suggests a race with its creation.
+fn describe_new_watch(recorded: &Recorded<'_>, finding: &Finding) -> Option<String> {
+    const NEW_NS: u64 = 10_000_000;
+    let find_watch = |id| recorded.run.watches.iter().find(|watch| watch.op.id == id);
+    let watch = finding.cited().find_map(find_watch)?;
+    let created = watch
+        .messages
+        .iter()
+        .find(|message| message.response.created)?;
+    let age = finding.at?.checked_sub(created.at)?;
+    (age < NEW_NS).then(|| {
+        format!(
+            "The watch's creation had been confirmed only {} earlier.",
+            clock::span(age)
+        )
+    })
 }
 
 /// Names the other members that broke the same rule, if the headline does not.

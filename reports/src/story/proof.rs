@@ -336,10 +336,11 @@ fn cited(
             )
         );
     // Focus on the key that all the requests share; their other keys are incidental.
+    // The response lacks a missing key, which is the finding's first.
     let shared = finding
         .keys
         .iter()
-        .find(|key| ops.iter().all(|op| concerns(op, key)));
+        .find(|key| finding.facts.missing.is_some() || ops.iter().all(|op| concerns(op, key)));
     let focus = Focus {
         key: shared
             .or(finding.keys.first())

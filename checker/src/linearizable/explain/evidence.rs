@@ -5,7 +5,7 @@ use super::super::facts::ObservedKv;
 use super::super::leases::time_to_live;
 use super::super::operation::{Operation, Role};
 use super::super::start::StartConflict;
-use super::{Explainer, push_once};
+use super::{Explainer, mark_wrong_key, push_once};
 use crate::history::words::timestamp;
 use crate::history::{EventKind, Request};
 use crate::linearizable::operation::Op;
@@ -500,6 +500,6 @@ impl Explainer<'_, '_> {
 /// Adds the observed key and its mod revision to a finding.
 fn with_key_value(shown: ObservedKv, mut finding: Finding) -> Finding {
     push_once(&mut finding.revisions, shown.kv.mod_revision);
-    push_once(&mut finding.keys, shown.kv.key.to_string());
+    mark_wrong_key(&mut finding, shown.kv.key.to_string());
     finding
 }

@@ -104,6 +104,12 @@ pub(super) fn push_once<T: PartialEq>(list: &mut Vec<T>, item: T) {
     }
 }
 
+/// Moves the key whose key-value is wrong before the other keys of the cited requests.
+fn mark_wrong_key(finding: &mut Finding, key: String) {
+    finding.keys.retain(|other| *other != key);
+    finding.keys.insert(0, key);
+}
+
 /// Describes a request, for example `put of k/5`.
 fn what(request: &Request) -> String {
     match request {

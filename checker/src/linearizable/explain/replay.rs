@@ -4,7 +4,7 @@ use super::super::layout::Conflict;
 use super::super::operation::Role;
 use super::super::search::{Mismatch, Reason};
 use super::branch::describe_wrong_branch;
-use super::{Explainer, push_once, what};
+use super::{Explainer, mark_wrong_key, push_once, what};
 use crate::history::{Bytes, EventKind};
 use crate::linearizable::operation::Op;
 use crate::model::{Difference, DifferenceKind, Refusal, Side, WrongBranch};
@@ -324,7 +324,7 @@ impl Explainer<'_, '_> {
         finding.facts.missing = lacks.then_some(EventKind::Put);
         push_once(&mut finding.revisions, revision);
         if let Some(key) = &difference.key {
-            push_once(&mut finding.keys, key.to_string());
+            mark_wrong_key(&mut finding, key.to_string());
         }
         finding
     }

@@ -258,9 +258,12 @@ pub(super) fn find_wrong(
         let Some(first) = differences.first() else {
             continue;
         };
-        let other_commit = match other {
-            Some(other) => format!("{other}'s"),
-            None => "another of its own".into(),
+        let (other_commit, conclusion) = match other {
+            Some(other) => (format!("{other}'s"), ""),
+            None => (
+                "another of its own".into(),
+                " So rows and their consistent index were committed separately.",
+            ),
         };
         let rows: Vec<_> = (differences.iter().take(BUCKETS_MAX))
             .map(describe_difference)
@@ -270,7 +273,7 @@ pub(super) fn find_wrong(
             index,
             bucket: first.bucket,
             text: format!(
-                "At index {index}, {} differs from {other_commit}: it {}.",
+                "At index {index}, {} differs from {other_commit}: it {}.{conclusion}",
                 (timeline.describe(state.process, state.operation))
                     .with_caller(&format!("{member}'s commit")),
                 rows.join("; and it ")

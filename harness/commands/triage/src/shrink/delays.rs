@@ -13,6 +13,9 @@ use serde::Serialize;
 /// More lines than these do not point to a race's window.
 const NAMED_LINES_MAX: usize = 8;
 
+/// A race that shows at once needs a hold that ended at most this long before the wrong response or the crash.
+const JUST_BEFORE_NS: u64 = 100_000_000;
+
 /// A source line at which the smallest plan holds threads.
 #[derive(Debug, Serialize)]
 pub(super) struct HeldLine {
@@ -57,41 +60,55 @@ pub(super) fn list_held_lines(plan: &mut Plan, dir: &Path) -> anyhow::Result<()>
     Ok(())
 }
 
-pub(super) fn count_lines(plan: &Plan) -> usize {
-    let counts = plan.steps.iter().map(|step| match &step.action {
-        Action::DelayThreads(delays) => delays.lines.len(),
-        _ => 0,
+/// The lines that the run in `dir` held just before a time.
+pub(super) fn lines_before(dir: &Path, at_ms: u64) -> anyhow::Result<BTreeSet<String>> {
+    let recorded = Recorded::read(dir)?;
+    let run = Run::of(&recorded, About::default());
+    let at = (at_ms + 1) * 1_000_000;
+    let holds = run.holds_before(at).into_iter();
+    let recent = holds.filter(|held| held.until + JUST_BEFORE_NS >= at);
+    Ok(recent.map(|held| held.line.clone()).collect())
+}
+
+/// The different lines of all `delay_threads` steps.
+fn lines_of(plan: &Plan) -> BTreeSet<&String> {
+    let lists = plan.steps.iter().filter_map(|step| match &step.action {
+        Action::DelayThreads(delays) => Some(&delays.lines),
+        _ => None,
     });
-    counts.sum()
+    lists.flatten().collect()
+}
+
+pub(super) fn count_lines(plan: &Plan) -> usize {
+    lines_of(plan).len()
 }
 
 /// Divides the lines among smaller plans. Neighbouring lines stay together, since they often are one window.
 ///
 /// The first attempt has quarters. A race may need lines in two of them, so later attempts have halves, each cut elsewhere.
 pub(super) fn split_lines(plan: &Plan, attempt: usize) -> Vec<Plan> {
-    let count = count_lines(plan);
+    let lines = lines_of(plan);
+    let count = lines.len();
     let parts = count.min(if attempt == 0 { 4 } else { 2 });
     let shift = attempt.saturating_sub(1) * count.div_ceil(6);
-    let part_of = |index: usize| (index + shift) % count * parts / count;
-    let keep_only = |part| {
-        let others = (0..count).filter(|index| part_of(*index) != part);
-        without_lines(plan, &others.collect())
-    };
-    (0..parts).filter_map(keep_only).collect()
+    let mut kept = vec![BTreeSet::new(); parts];
+    for (index, line) in lines.into_iter().enumerate() {
+        kept[(index + shift) % count * parts / count].insert(line.clone());
+    }
+    kept.iter()
+        .filter_map(|own| with_lines(plan, own))
+        .collect()
 }
 
-/// Removes the lines at these indexes, and the steps that have no other line.
-fn without_lines(plan: &Plan, gone: &BTreeSet<usize>) -> Option<Plan> {
+/// Removes all other lines, and the steps that have none of these.
+pub(super) fn with_lines(plan: &Plan, kept: &BTreeSet<String>) -> Option<Plan> {
     let mut plan = plan.clone();
-    let mut indexes = 0..;
     let mut emptied = BTreeSet::new();
     for (index, step) in plan.steps.iter_mut().enumerate() {
         if let Action::DelayThreads(delays) = &mut step.action
             && !delays.lines.is_empty()
         {
-            delays
-                .lines
-                .retain(|_| indexes.next().is_some_and(|line| !gone.contains(&line)));
+            delays.lines.retain(|line| kept.contains(line));
             if delays.lines.is_empty() {
                 emptied.insert(index);
             }
@@ -102,34 +119,42 @@ fn without_lines(plan: &Plan, gone: &BTreeSet<usize>) -> Option<Plan> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::search::tests::smallest_where;
+    use super::super::search::tests::smallest_with_suspects;
     use super::*;
 
-    /// The lines that remain of a thousand, if the failure needs these.
-    fn remaining(needed: &[&str]) -> Vec<String> {
-        let lines: Vec<_> = (0..1_000).map(|number| format!("a:{number}")).collect();
+    /// The lines that remain of a thousand in two steps, if the failure needs these.
+    fn remaining(needed: &[&str], suspects: &[&str]) -> Vec<String> {
+        let lines: Vec<_> = (0..1_000).map(|number| format!("a:{number:03}")).collect();
+        let step =
+            |target| format!("{{ do = 'delay_threads', target = '{target}', lines = {lines:?} }}");
         let text = format!(
-            "name = 'a'\ntitle = 'A'\n\
-             step = [{{ do = 'delay_threads', target = 'm1', lines = {lines:?} }}]"
+            "name = 'a'\ntitle = 'A'\nstep = [{}, {}]",
+            step("m1"),
+            step("m2")
         );
         let scenario = scenarios::Scenario::parse("a.toml", &text).unwrap();
         let plan = scenarios::plan(&scenario, 1, &Default::default()).unwrap();
-        let lines_of = |plan: &Plan| match plan.steps.first().map(|step| &step.action) {
-            Some(Action::DelayThreads(delays)) => delays.lines.clone(),
-            _ => Vec::new(),
-        };
         let fails = |plan: &Plan| {
             let lines = lines_of(plan);
             needed
                 .iter()
                 .all(|line| lines.iter().any(|own| own == line))
         };
-        lines_of(&smallest_where(&plan, fails))
+        let suspects = suspects.iter().map(ToString::to_string).collect();
+        let smallest = smallest_with_suspects(&plan, &suspects, fails);
+        lines_of(&smallest).into_iter().cloned().collect()
+    }
+
+    #[test]
+    fn suspects_find_two_distant_lines_and_do_not_hide_another() {
+        let distant = ["a:100", "a:600"];
+        assert_eq!(remaining(&distant, &["a:100", "a:600"]), distant);
+        assert_eq!(remaining(&["a:617"], &distant), ["a:617"]);
     }
 
     #[test]
     fn shrinking_keeps_only_the_line_that_the_failure_needs() {
-        assert_eq!(remaining(&["a:617"]), ["a:617"]);
+        assert_eq!(remaining(&["a:617"], &[]), ["a:617"]);
     }
 
     #[test]
@@ -149,6 +174,6 @@ mod tests {
 
     #[test]
     fn shrinking_keeps_two_lines_on_both_sides_of_a_cut() {
-        assert_eq!(remaining(&["a:499", "a:500"]), ["a:499", "a:500"]);
+        assert_eq!(remaining(&["a:499", "a:500"], &[]), ["a:499", "a:500"]);
     }
 }

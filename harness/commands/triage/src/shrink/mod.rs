@@ -14,6 +14,7 @@ mod search;
 mod tester;
 mod text;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::slice;
@@ -370,8 +371,12 @@ impl Shrinker<'_> {
         let judgement = only_wanted(judging::read_verdict(run)?, self.tester.target);
         let onset = Onset::read(run, &judgement)?;
         premises::drop_unrelated_claims(&mut plan, &Failure::of(&judgement));
+        let mut suspects = BTreeSet::new();
         if plan.has_delays() {
             delays::list_held_lines(&mut plan, run)?;
+            if let Some(onset) = onset {
+                suspects = delays::lines_before(run, onset.at_ms)?;
+            }
         }
         let mut judge = RunJudge {
             tester: &self.tester,
@@ -383,7 +388,7 @@ impl Shrinker<'_> {
             best,
             lacked_reference: false,
         };
-        let end = search::search(&plan, onset, &mut judge);
+        let end = search::search(&plan, onset, &suspects, &mut judge);
         self.result.lacked_reference = judge.lacked_reference;
         end
     }

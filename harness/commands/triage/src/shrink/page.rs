@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use checker::history::words::count;
 use hunter::issue::code;
 use scenarios::plan::Plan;
 
@@ -18,6 +19,13 @@ impl Shrunk {
         if !plan.traffic.clients.is_empty() && !requests.is_empty() {
             let _ = write!(text, " Its clients send {}.", requests.join(", "));
         }
+        if !plan.traffic.watchers.is_empty() {
+            let _ = write!(
+                text,
+                " It also has {}.",
+                count(plan.traffic.watchers.len(), "watcher")
+            );
+        }
         if let Some(name) = &self.reference_release {
             let _ = write!(text, " It passes on {name}.");
         }
@@ -25,11 +33,7 @@ impl Shrunk {
             .held_lines
             .iter()
             .map(|held| format!("{} in {}", code(&held.line), code(&held.function)));
-        write_list(
-            &mut text,
-            "It holds threads only at these lines, which points to the race's window:",
-            lines,
-        );
+        write_list(&mut text, "It holds threads only at these lines:", lines);
         let controls = self.controls.iter().filter(|control| control.runs > 0);
         // The last control is the whole plan, whose rate the page has already given.
         if controls.clone().count() > 1 {

@@ -1,7 +1,7 @@
 //! Chooses the smaller plans to try, by delta debugging.
 //!
 //! Each attempt costs real runs, and the time may end after any of them. So the reductions that gain most come first: whole
-//! episodes, then the settings, then single steps, and last the traffic. The lines of delays come early, since a plan with
+//! episodes, then the settings, then single steps, and last the traffic. The lines of delays precede them all, since a plan with
 //! fewer of them fails more often, which speeds up all later attempts.
 
 use std::collections::BTreeSet;
@@ -10,7 +10,7 @@ use checker::history::words::count;
 use scenarios::plan::{Action, Plan};
 
 use super::cuts::{Onset, count_episodes, large_cuts, without_episodes};
-use super::delays::{count_lines, split_lines};
+use super::delays::{count_lines, split_lines, with_lines};
 
 /// A kind of plan element that can be removed: its name, a function that counts them, and one that removes some.
 type Part = (
@@ -73,7 +73,10 @@ fn without_delays(plan: &Plan) -> Option<Plan> {
 const HALVED_MS_MIN: u64 = 1_500;
 
 /// The lines of delays are divided until no part has failed this many times in a row.
-const SPLITS_MAX: usize = 4;
+const SPLITS_MAX: usize = 6;
+
+/// How many runs the lines that were held just before the violation get, before all lines are divided.
+const SUSPECT_RUNS: usize = 4;
 
 /// Why a search ended early.
 #[derive(Debug)]
@@ -96,24 +99,32 @@ pub(super) trait Judge {
     fn find_failing(&mut self, plans: &[Plan], change: &str) -> Result<Option<usize>, Stop>;
 }
 
-pub(super) fn search(plan: &Plan, onset: Option<Onset>, judge: &mut dyn Judge) -> Result<(), Stop> {
+/// `suspects` are the lines that were held just before the onset.
+pub(super) fn search(
+    plan: &Plan,
+    onset: Option<Onset>,
+    suspects: &BTreeSet<String>,
+    judge: &mut dyn Judge,
+) -> Result<(), Stop> {
     let mut search = Search {
         judge,
         smallest: plan.clone(),
         rejected: Vec::new(),
     };
-    for (cut, change) in large_cuts(plan, onset) {
+    if search.may_need_delays()? {
+        search.narrow_lines(suspects)?;
+    }
+    // The onset refers to the steps by their indexes.
+    let has_all_steps = search.plan().steps.len() == plan.steps.len();
+    let onset = if has_all_steps { onset } else { None };
+    for (cut, change) in large_cuts(search.plan(), onset) {
         if search.attempt(cut, change)? {
             break;
         }
     }
-    if search.plan().has_delays() {
-        search.remove_settings()?;
-        search.narrow_lines()?;
-    }
     search.remove(EPISODES)?;
     search.remove_settings()?;
-    search.narrow_lines()?;
+    search.narrow_lines(&BTreeSet::new())?;
     search.remove(STEPS)?;
     search.remove_members()?;
     for part in [OPERATIONS, CLIENTS, WATCHERS] {
@@ -161,10 +172,30 @@ impl Search<'_> {
         Ok(())
     }
 
+    /// Whether the plan has delays, and one run without them lacks the failure.
+    fn may_need_delays(&mut self) -> Result<bool, Stop> {
+        let Some(plain) = without_delays(self.plan()) else {
+            return Ok(false);
+        };
+        let failing = self
+            .judge
+            .find_failing(&[plain], "without delayed threads")?;
+        Ok(failing.is_none())
+    }
+
     /// Follows whichever part of the delayed lines fails. One failure proves that a part suffices, so only the last part
     /// has to fail repeatedly.
-    fn narrow_lines(&mut self) -> Result<(), Stop> {
+    fn narrow_lines(&mut self, suspects: &BTreeSet<String>) -> Result<(), Stop> {
         let mut failed: Vec<Plan> = Vec::new();
+        if !suspects.is_empty()
+            && let Some(plan) = with_lines(self.plan(), suspects)
+        {
+            let runs = vec![plan.clone(); SUSPECT_RUNS];
+            let change = "the lines held before the violation";
+            if self.judge.find_failing(&runs, change)?.is_some() {
+                failed.push(plan);
+            }
+        }
         let mut misses = 0;
         while misses < SPLITS_MAX {
             let plan = failed.last().unwrap_or(&self.smallest);
@@ -294,8 +325,16 @@ pub(super) mod tests {
     }
 
     pub(in crate::shrink) fn smallest_where(plan: &Plan, fails: impl Fn(&Plan) -> bool) -> Plan {
+        smallest_with_suspects(plan, &BTreeSet::new(), fails)
+    }
+
+    pub(in crate::shrink) fn smallest_with_suspects(
+        plan: &Plan,
+        suspects: &BTreeSet<String>,
+        fails: impl Fn(&Plan) -> bool,
+    ) -> Plan {
         let mut judge = Simulation::new(&fails, u32::MAX);
-        search(plan, None, &mut judge).unwrap();
+        search(plan, None, suspects, &mut judge).unwrap();
         judge.smallest.unwrap()
     }
 
@@ -327,7 +366,7 @@ pub(super) mod tests {
     fn the_progress_is_kept_when_the_time_runs_out() {
         for (attempts, steps) in [(0, None), (1, Some(4))] {
             let mut judge = Simulation::new(&kills_after_defragment, attempts);
-            let end = search(&two_crashes(), None, &mut judge);
+            let end = search(&two_crashes(), None, &BTreeSet::new(), &mut judge);
             assert!(matches!(end, Err(Stop::OutOfTime)));
             assert_eq!(judge.smallest.map(|plan| plan.steps.len()), steps);
         }
@@ -341,7 +380,7 @@ pub(super) mod tests {
             at_ms: 1_000,
         };
         let mut judge = Simulation::new(&|_| true, 1);
-        assert!(search(&plan, Some(onset), &mut judge).is_err());
+        assert!(search(&plan, Some(onset), &BTreeSet::new(), &mut judge).is_err());
         let episode = judge.smallest.unwrap();
         assert!(plan.steps.starts_with(&episode.steps));
         assert_eq!(
