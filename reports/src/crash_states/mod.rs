@@ -127,8 +127,16 @@ pub(crate) fn about(window: &CrashWindow, record: Option<&CrashStates>) -> Strin
         Some(FindingKind::WrongRecovery) if !window.wrong_rows.is_empty() => {
             format!("{} {}", window.wrong_rows, when_harmful(window))
         }
-        Some(FindingKind::WrongRecovery) if is_lasting(window) => {
-            format!("{text} {}", describe_lasting(window, record))
+        Some(FindingKind::WrongRecovery)
+            if record.is_some_and(|record| may_misread(window, record)) =>
+        {
+            format!(
+                "{text} {} recovers wrongly from {}, from {} to {}, although no earlier commit was found to have wrong rows.",
+                window.member,
+                count(window.bad_states as usize, "crash state"),
+                moment(window.first.at),
+                moment(window.last.at)
+            )
         }
         _ => format!(
             "{text}{} {}",
@@ -138,31 +146,19 @@ pub(crate) fn about(window: &CrashWindow, record: Option<&CrashStates>) -> Strin
     })
 }
 
-/// Whether crashes are harmful for so long that the operations at the window's ends explain nothing.
-fn is_lasting(window: &CrashWindow) -> bool {
-    const LASTING_NS: u64 = 1_000_000_000;
-    window.lost.is_none()
-        && window.first_crash.is_none()
-        && window.last.at.saturating_sub(window.first.at) > LASTING_NS
-}
-
-fn describe_lasting(window: &CrashWindow, record: Option<&CrashStates>) -> String {
-    let member = &window.member;
-    let mut text = format!(
-        "{member} recovers wrongly from {}, at times from {} to {}.",
-        count(window.bad_states as usize, "crash state"),
-        moment(window.first.at),
-        moment(window.last.at)
-    );
+/// Whether a member recovers wrongly for long from files that seem sound. The operations at such a window's ends explain nothing.
+fn may_misread(window: &CrashWindow, record: &CrashStates) -> bool {
+    const LONG_NS: u64 = 1_000_000_000;
     let is_earlier_wrong_commit = |other: &CrashWindow| {
-        other.member == *member && !other.wrong_rows.is_empty() && other.first.at <= window.first.at
+        other.member == window.member
+            && !other.wrong_rows.is_empty()
+            && other.first.at <= window.first.at
     };
-    if record.is_some_and(|record| {
-        record.commits > 0 && !record.windows.iter().any(is_earlier_wrong_commit)
-    }) {
-        text += " No commit with wrong rows was found before the first of them.";
-    }
-    text
+    window.lost_change().is_none()
+        && window.first_crash.is_none()
+        && window.last.at.saturating_sub(window.first.at) > LONG_NS
+        && record.commits > 0
+        && !record.windows.iter().any(is_earlier_wrong_commit)
 }
 
 /// A sentence after a space, if the restarted member left a stack trace.
@@ -210,6 +206,21 @@ fn when_harmful(window: &CrashWindow) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_long_window_without_a_wrong_commit_is_described_by_its_times() {
+        let mut window = CrashWindow::default();
+        window.member = "m1".into();
+        window.problem.kind = FindingKind::WrongRecovery.name().into();
+        window.bad_states = 9;
+        window.last.at = 5_000_000_000;
+        let mut record = CrashStates::default();
+        assert!(about(&window, Some(&record)).contains("It goes wrong if m1 crashes"));
+        record.commits = 1;
+        assert!(about(&window, Some(&record)).contains("recovers wrongly from 9 crash states"));
+        window.last.at = 1_000;
+        assert!(about(&window, Some(&record)).contains("It goes wrong if m1 crashes"));
+    }
 
     #[test]
     fn an_operation_is_named_by_its_kind_of_file_and_its_first_telling_caller() {

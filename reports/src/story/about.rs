@@ -207,7 +207,7 @@ fn describe_new_watch(recorded: &Recorded<'_>, finding: &Finding) -> Option<Stri
     let age = finding.at?.checked_sub(created.at)?;
     (age < NEW_NS).then(|| {
         format!(
-            "The watch's creation had been confirmed only {} earlier.",
+            "The watch went wrong only {} after its creation.",
             clock::span(age)
         )
     })

@@ -15,6 +15,9 @@ use crate::story::violation::Violation;
 
 const LINES_MAX: usize = 4;
 
+/// A hold that ended longer before a crash was in another call.
+const SAME_CALL_NS: u64 = 100_000_000;
+
 pub(super) fn events(recorded: &Recorded<'_>, violation: &Violation<'_>) -> Vec<ContextEvent> {
     describe(match violation.first_proof() {
         Some(proof) => during_proof(recorded.run.holds(), proof),
@@ -55,6 +58,7 @@ fn in_crashed_call<'a>(recorded: &Recorded<'a>, violation: &Violation<'_>) -> Ve
         let mut frames = violation.frames.iter();
         held.member == *member
             && held.at >= started
+            && held.until + SAME_CALL_NS >= at
             && frames.any(|frame| frame.symbol() == held.function)
     });
     holds

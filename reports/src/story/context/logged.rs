@@ -84,6 +84,11 @@ impl<'a> Group<'a> {
         !is_everyone && self.members.iter().all(|member| focus.includes(member))
     }
 
+    fn is_unusual(&self, recorded: &Recorded<'_>, focus: &Focus<'_>) -> bool {
+        self.entries.len() <= UNUSUAL_TIMES_MAX
+            || focus.has_sound_peers && self.is_distinctive(recorded, focus)
+    }
+
     /// Selects the cluster's first alarm, its last election, or else each member's last change of this kind.
     fn select_changes(
         &self,
@@ -118,6 +123,7 @@ impl<'a> Group<'a> {
             LogEvent::SnapshotInstalled | LogEvent::Defragmentation => Relevance::Distinctive,
             LogEvent::WalPurged if has_crashed(entry) => Relevance::Severe,
             _ if is_during_setup(recorded, entry) => Relevance::Routine,
+            _ if !self.is_unusual(recorded, focus) => Relevance::Ordinary,
             LogEvent::Compaction if self.is_distinctive(recorded, focus) => Relevance::Distinctive,
             _ => Relevance::Ordinary,
         };
@@ -149,11 +155,9 @@ impl<'a> Group<'a> {
         })?;
         let is_distinctive = self.is_distinctive(recorded, focus);
         let is_late = entry.at > focus.at.saturating_add(2 * SECOND);
-        let is_unusual =
-            self.entries.len() <= UNUSUAL_TIMES_MAX || is_distinctive && focus.has_sound_peers;
         let is_due_to_holds =
             recorded.report.plan.has_delays() && entry.message.contains("took too long");
-        let is_routine = !is_unusual
+        let is_routine = !self.is_unusual(recorded, focus)
             || is_due_to_holds
             || mentions(entry, &ROUTINE)
             || is_during_setup(recorded, entry);

@@ -23,11 +23,12 @@ pub(super) struct HeldLine {
     pub(super) function: String,
 }
 
-/// The lines that the run in `dir` held, if its plan delays only a few.
-pub(super) fn name_lines(plan: &Plan, dir: &Path) -> anyhow::Result<Vec<HeldLine>> {
-    if !(1..=NAMED_LINES_MAX).contains(&count_lines(plan)) {
-        return Ok(Vec::new());
-    }
+pub(super) fn has_few_lines(plan: &Plan) -> bool {
+    (1..=NAMED_LINES_MAX).contains(&count_lines(plan))
+}
+
+/// The lines that the run in `dir` held.
+pub(super) fn name_lines(dir: &Path) -> anyhow::Result<Vec<HeldLine>> {
     let recorded = Recorded::read(dir)?;
     let run = Run::of(&recorded, About::default());
     let held: BTreeSet<_> = run

@@ -111,6 +111,11 @@ fn runs_per_failure(original: HitCount) -> u64 {
     (MISS_CHANCE.log(1.0 - rate).ceil() as u64).max(2)
 }
 
+/// How many runs in a row must lack a failure with this rate, to show that what they omit was needed.
+pub(super) fn runs_to_rule_out(seen: HitCount) -> u64 {
+    2 * runs_per_failure(seen)
+}
+
 /// `None` if more runs are needed. A plan that has failed once gets twice as many runs again.
 fn fails_repeatedly(seen: HitCount, patience: u64) -> Option<bool> {
     match seen.shown {

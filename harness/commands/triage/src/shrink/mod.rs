@@ -40,7 +40,7 @@ use serde::Serialize;
 
 use self::cuts::Onset;
 use self::delays::HeldLine;
-use self::judge::{REPRODUCTIONS, RunJudge};
+use self::judge::{REPRODUCTIONS, RunJudge, runs_to_rule_out};
 use self::reference::Reference;
 pub use self::reference::ReferenceStores;
 use self::search::Stop;
@@ -89,7 +89,7 @@ pub struct Shrunk {
     #[serde(skip)]
     lacked_reference: bool,
     controls: Vec<PlanRate>,
-    /// The few lines at which the smallest plan holds threads.
+    /// The few lines at which the smallest plan holds threads, if it passes without them.
     held_lines: Vec<HeldLine>,
     dir: Option<PathBuf>,
     page: Option<PathBuf>,
@@ -211,6 +211,7 @@ pub fn shrink_against(
         time,
         print,
         interruption: None,
+        needs_lines: false,
         result: Shrunk::default(),
     };
     shrinker.result.exit = shrinker.run(plan, &references, &options)?.code();
@@ -225,6 +226,8 @@ struct Shrinker<'a> {
     print: &'a dyn Fn(&str),
     /// The signal or alarm that stopped a run.
     interruption: Option<&'static str>,
+    /// Whether the smallest plan delays only a few lines, and has been seen to pass without them.
+    needs_lines: bool,
     result: Shrunk,
 }
 
@@ -261,6 +264,8 @@ impl Shrinker<'_> {
             Err(Stop::OutOfTime) => {}
             Err(Stop::Error(error)) => self.note_interruption(Err(error))?,
         }
+        let end = self.confirm_lines(&best);
+        self.note_interruption(end)?;
         while let Some(control) = self.run_controls(&mut best)? {
             std::mem::replace(&mut best, control).discard()?;
         }
@@ -393,6 +398,28 @@ impl Shrinker<'_> {
         end
     }
 
+    /// A failure that also occurs without delays leads the search to arbitrary lines, which must not be named.
+    fn confirm_lines(&mut self, best: &Trial) -> anyhow::Result<()> {
+        let Some(plain) = search::without_delays(&best.plan) else {
+            return Ok(());
+        };
+        if !delays::has_few_lines(&best.plan) {
+            return Ok(());
+        }
+        let runs = runs_to_rule_out(best.seen);
+        let deadline = self.deadline(SCRIPT_END);
+        let has_failed = |seen: HitCount| seen.shown > 0;
+        let trial = self.tester.run_plan(
+            "without delayed threads",
+            &plain,
+            runs,
+            deadline,
+            has_failed,
+        )?;
+        self.needs_lines = !has_failed(trial.seen) && trial.seen.runs - trial.inconclusive == runs;
+        trial.discard()
+    }
+
     /// The result names the reference only once that has passed the smallest plan too.
     fn confirm_reference(&mut self, reference: &Reference, plan: &Plan) -> anyhow::Result<()> {
         let deadline = self.deadline(REFERENCE_END);
@@ -413,7 +440,9 @@ impl Shrinker<'_> {
         let judgement = only_headline(only_wanted(judgement, self.tester.target));
         let mut issue = Issue::new(plan, &judgement, &story);
         self.try_script(plan, &mut issue)?;
-        self.result.held_lines = delays::name_lines(plan, dir)?;
+        if self.needs_lines {
+            self.result.held_lines = delays::name_lines(dir)?;
+        }
         let summary = self.result.describe_plan(plan);
         let command = reproduce_command(short_path(dir), plan);
         issue.write(
@@ -471,6 +500,8 @@ impl Shrinker<'_> {
             |trials| controls::find_adoptable(plan, trials).is_some(),
         );
         self.note_interruption(end)?;
+        let fails_without_delays = |trial: &Trial| trial.seen.shown > 0 && !trial.plan.has_delays();
+        self.needs_lines &= !trials.iter().any(fails_without_delays);
         if let Some(index) = controls::find_adoptable(plan, &trials) {
             return Ok(Some(trials.swap_remove(index)));
         }

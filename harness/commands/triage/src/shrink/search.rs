@@ -59,7 +59,7 @@ fn without_crash_states(plan: &Plan) -> Option<Plan> {
     plan.check().ok().map(|()| plan)
 }
 
-fn without_delays(plan: &Plan) -> Option<Plan> {
+pub(super) fn without_delays(plan: &Plan) -> Option<Plan> {
     let is_delay = |index: &usize| matches!(plan.steps[*index].action, Action::DelayThreads(_));
     let gone: BTreeSet<_> = (0..plan.steps.len()).filter(is_delay).collect();
     if gone.is_empty() {
