@@ -136,6 +136,13 @@ pub(super) fn for_scenario(name: &str) -> Option<String> {
     Some(printable(&hint))
 }
 
+/// Says what an argument is instead of the path of a stored run, and how to get such a run.
+pub(super) fn for_stored_run(name: &str) -> Option<String> {
+    let Meaning { what, command } = Meaning::of(name)?;
+    let hint = format!("{name} is {what}, not a stored run: first run {command}");
+    Some(printable(&hint))
+}
+
 /// Adds a tip if a word belongs to another command or flag, or a store lacks its flag.
 pub(super) fn add_tip(error: &mut clap::Error, cli: &clap::Command) {
     if let Some(tip) = tip(error, cli) {

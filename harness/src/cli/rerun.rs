@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use runner::system::usage::usage;
 use triage::original::Original;
 use triage::rerun::Rerun;
 
@@ -39,6 +40,11 @@ pub(super) struct StoredRunArgs {
 
 impl RerunArgs {
     pub(super) fn load(&self) -> anyhow::Result<Option<Original>> {
+        if !self.path.exists()
+            && let Some(hint) = super::hints::for_stored_run(&self.path.to_string_lossy())
+        {
+            return Err(usage(hint));
+        }
         self.rerun().load(self.stored.run.as_deref())
     }
 

@@ -68,6 +68,7 @@ fn near_misses_get_a_hint() {
         ("run issue14685", "gauntlet run defrag-crash"),
         ("run 14382", "14382 is a known bug"),
         ("run 99999", "no known bug has the number 99999"),
+        ("shrink defrag-crash", "first run gauntlet run defrag-crash"),
         ("run etcd#14685", "gauntlet run defrag-crash"),
         (
             "run https://github.com/etcd-io/etcd/pull/14685",

@@ -138,7 +138,7 @@ fn locate(recorded: &Recorded<'_>, violation: &Violation<'_>, story: &Story) -> 
 }
 
 /// What the headline omits, most important first.
-fn details(recorded: &Recorded<'_>, violation: &Violation<'_>) -> Vec<String> {
+fn details<'a>(recorded: &Recorded<'a>, violation: &Violation<'a>) -> Vec<String> {
     let Violation { check, finding, .. } = violation;
     let mut sentences = Vec::new();
     match check.guarantee {
@@ -198,6 +198,10 @@ fn describe_wrong_event(finding: &Finding) -> Option<String> {
 /// Says that a watch had only just been created, which suggests a race with its creation.
 fn describe_new_watch(recorded: &Recorded<'_>, finding: &Finding) -> Option<String> {
     const NEW_NS: u64 = 10_000_000;
+    // A filter applies to every event, so the first is no more likely to be a race.
+    if finding.finding_kind() == Some(FindingKind::Filtered) {
+        return None;
+    }
     let find_watch = |id| recorded.run.watches.iter().find(|watch| watch.op.id == id);
     let watch = finding.cited().find_map(find_watch)?;
     let created = watch
@@ -221,7 +225,7 @@ fn describe_members_alike(violation: &Violation<'_>) -> Option<String> {
     let is_about_one_member = matches!(
         check.guarantee,
         G::Lease | G::Locks | G::Permitted | G::Serializable | G::Errors | G::Headers
-    );
+    ) || check.guarantee == G::Linearizable && finding.members.len() == 1;
     if !is_about_one_member || violation.leader.is_some() {
         return None;
     }
@@ -335,26 +339,29 @@ fn fatal_message(finding: &Finding) -> Option<String> {
 }
 
 /// Names the first unplanned exit of each member that the headline is not about.
-fn describe_other_exits(
-    recorded: &Recorded<'_>,
-    check: &CheckReport,
-    leading: &Finding,
+fn describe_other_exits<'a>(
+    recorded: &Recorded<'a>,
+    check: &'a CheckReport,
+    leading: &'a Finding,
 ) -> Vec<String> {
-    let is_violation = |exit: &&ProcessEvent| {
-        check.findings.iter().any(|finding| {
+    let mut named: BTreeSet<_> = leading.members.iter().collect();
+    named.extend(panics::members_alike(recorded, check, leading));
+    let describe = |exit: &'a ProcessEvent| {
+        let finding = check.findings.iter().find(|finding| {
             finding.kind.is_some()
                 && finding.at == Some(exit.at)
                 && finding.members.contains(&exit.member)
-        })
-    };
-    let mut named: BTreeSet<_> = leading.members.iter().collect();
-    named.extend(panics::members_alike(recorded, check, leading));
-    let exits = recorded.unplanned_ends().filter(is_violation);
-    let others = exits.filter(|exit| named.insert(&exit.member)).map(|exit| {
+        })?;
+        let frames = panics::frames_of(recorded, check.guarantee, finding);
         let (member, at) = (&exit.member, clock::moment(exit.at));
-        format!("{member} exited unexpectedly at {at}.")
-    });
-    others.collect()
+        named
+            .insert(member)
+            .then(|| match panics::function(&frames) {
+                Some(function) => format!("{member} crashed at {at} in {}.", printable(&function)),
+                None => format!("{member} exited unexpectedly at {at}."),
+            })
+    };
+    recorded.unplanned_ends().filter_map(describe).collect()
 }
 
 fn describe_lost_writes(finding: &Finding) -> Option<String> {

@@ -361,6 +361,7 @@ fn cited(
         field: match kind {
             Some(FindingKind::Count) => "count",
             Some(FindingKind::More) => "more",
+            Some(FindingKind::Order) => "order",
             Some(FindingKind::Deleted) => "deleted",
             Some(FindingKind::Branch) => "succeeded",
             _ => field,

@@ -2,9 +2,9 @@
 
 use checker::history::words::{self, Detail, and, printable, range, request};
 use checker::history::{
-    self, Bytes, ClusterRequest, ErrorOrigin, KeyValue, MaintenanceRequest, Member, Outcome,
-    PutRequest, PutResponse, RangeResponse, Response, TxnOp, TxnOpResponse, TxnRequest,
-    TxnResponse,
+    self, Bytes, ClusterRequest, DeleteResponse, ErrorOrigin, KeyValue, MaintenanceRequest, Member,
+    Outcome, PutRequest, PutResponse, RangeRequest, RangeResponse, Response, SortOrder, SortTarget,
+    TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
 };
 use checker::run::Op;
 
@@ -59,6 +59,9 @@ pub(super) fn describe(op: &Op<'_>, focus: Focus<'_>) -> String {
             return format!("{who}'s transaction takes the {branch} branch");
         }
         (history::Request::Txn(txn), Some(Response::Txn(answer))) => of_txn(txn, answer, focus),
+        (_, Some(Response::Leases { leases, .. })) if leases.is_empty() => {
+            (verb(op.request, focus), "none".into())
+        }
         (history::Request::Txn(txn), None) => (changes(&txn.success, focus), describe_failure(op)),
         (
             _,
@@ -132,7 +135,8 @@ fn verb(asked: &history::Request, focus: Focus<'_>) -> String {
         }
         history::Request::Range(req) => {
             let local = if req.serializable { " locally" } else { "" };
-            format!("reads {}{local}", range(&req.key, &req.range_end, SHORT))
+            let keys = range(&req.key, &req.range_end, SHORT);
+            format!("reads {keys}{local}{}", describe_selection(req))
         }
         history::Request::Txn(txn) => changes(&txn.success, focus),
         history::Request::Compact { revision, .. } => format!("compacts up to revision {revision}"),
@@ -158,11 +162,45 @@ fn verb(asked: &history::Request, focus: Focus<'_>) -> String {
     }
 }
 
+/// The options that decide which keys a read returns, and in which order.
+fn describe_selection(request: &RangeRequest) -> String {
+    let numbers = [
+        ("limit", request.limit),
+        ("min_mod_revision", request.min_mod_revision),
+        ("max_mod_revision", request.max_mod_revision),
+        ("min_create_revision", request.min_create_revision),
+        ("max_create_revision", request.max_create_revision),
+    ];
+    let set = numbers.iter().filter(|(_, number)| *number != 0);
+    let mut options: Vec<_> = set
+        .map(|(name, number)| format!("{name} {number}"))
+        .collect();
+    let is_descending = request.sort_order == SortOrder::Descend;
+    if request.sort_target != SortTarget::Key || is_descending {
+        let order = if is_descending {
+            "descending"
+        } else {
+            "ascending"
+        };
+        options.push(format!("by {:?}, {order}", request.sort_target).to_lowercase());
+    }
+    if options.is_empty() {
+        String::new()
+    } else {
+        format!(" ({})", options.join(", "))
+    }
+}
+
 fn describe_response(response: &Response, focus: Focus<'_>) -> String {
     match response {
         Response::Range(answer) => describe_range(answer, focus),
         Response::Delete(answer) if focus.field == "deleted" => {
             format!("the count is {}", answer.deleted)
+        }
+        Response::Delete(DeleteResponse { prev_kvs, .. })
+            if focus.previous && !prev_kvs.is_empty() =>
+        {
+            format!("removed {}", describe_read(prev_kvs, focus))
         }
         Response::LeaseGrant { ttl, .. } if focus.field == "ttl" => format!("granted for {ttl} s"),
         Response::LeaseTimeToLive { granted_ttl, .. } if focus.field == "granted_ttl" => {
@@ -201,6 +239,10 @@ fn describe_range(response: &RangeResponse, focus: Focus<'_>) -> String {
     match focus.field {
         "count" => format!("the count is {}", response.count),
         "more" => format!("`more` is {}", response.more),
+        "order" => {
+            let keys: Vec<_> = response.kvs.iter().map(|kv| kv.key.clone()).collect();
+            list_keys(&keys)
+        }
         _ => describe_read(&response.kvs, focus),
     }
 }
@@ -290,7 +332,8 @@ fn of_txn(txn: &TxnRequest, answer: &TxnResponse, focus: Focus<'_>) -> (String, 
                 let result = match &answer.prev_kv {
                     _ if !focus.previous || !asked.prev_kv => "done".into(),
                     Some(before) => format!("replaced {}", value(&before.value)),
-                    None => "learns that the key did not exist".into(),
+                    None if focus.user => "learns that the key did not exist".into(),
+                    None => "no previous key-value".into(),
                 };
                 Some((put(asked, focus), result))
             }
@@ -422,6 +465,20 @@ mod tests {
     use checker::history::ResponseHeader;
 
     use super::*;
+
+    #[test]
+    fn a_read_is_described_with_its_filters_and_order() {
+        let request = RangeRequest {
+            max_create_revision: 1,
+            sort_target: SortTarget::Version,
+            ..RangeRequest::default()
+        };
+        assert_eq!(
+            describe_selection(&request),
+            " (max_create_revision 1, by version, ascending)"
+        );
+        assert_eq!(describe_selection(&RangeRequest::default()), "");
+    }
 
     #[test]
     fn a_response_is_described_by_its_wrong_field() {

@@ -55,7 +55,12 @@ fn add_failures(log: &mut Log, suite: &Suite, place: &str) {
             Some(run) if !run.broken.is_empty() => format!(" ({})", run.broken.join(", ")),
             _ => String::new(),
         };
-        let text = format!("{}{store}{violated}: {sentence}", cell.scenario);
+        let story = cell.deciding().and_then(Run::violation);
+        // One line has no room for both a crash's members and its function, which tells it from other crashes.
+        let text = match story.and_then(|story| story.top_frames().first()) {
+            Some(frame) => format!("{}{store}: crash in {}", cell.scenario, frame.function),
+            None => format!("{}{store}{violated}: {sentence}", cell.scenario),
+        };
         (label(cell), text)
     };
     let others: Vec<_> = failed

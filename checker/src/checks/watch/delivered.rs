@@ -339,7 +339,12 @@ impl<'a> Deliveries<'a> {
             EventKind::Delete => request.filter_delete,
         };
         if unwanted || !in_range(key, &request.first_key(), &request.range_end) {
-            let title = format!("got {words}, which it had not asked for");
+            let why = if unwanted {
+                "which its filter excludes"
+            } else {
+                "which is outside its keys"
+            };
+            let title = format!("got {words}, {why}");
             let found = of_event(event, at, title).because(&arrived);
             self.breaches.add(properties::FILTERED, found);
         }

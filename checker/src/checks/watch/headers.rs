@@ -90,6 +90,16 @@ pub(super) fn judge(
     }
 }
 
+/// Whether a watch without a start revision was created with too low a header. [`judge`] reports that header, which then
+/// does not say which events were due.
+pub(super) fn has_outdated_start(watch: &Watch<'_>, reached: &MemberRevisions<'_>) -> bool {
+    let mut created = watch.messages.iter().filter(|message| {
+        message.response.created && !message.response.canceled && message.response.events.is_empty()
+    });
+    watch.request.start_revision == 0
+        && created.any(|message| outdated(watch, message, watch.op.call, reached).is_some())
+}
+
 /// The reason why a message that was built after `requested` cannot have so low a revision.
 fn outdated(
     watch: &Watch<'_>,

@@ -104,9 +104,11 @@ pub(super) fn check(
             let earlier = carried.state(watch);
             events += count_messages(&delivered, earlier, &known_events, findings);
             bookmarks += delivered.bookmarks;
-            missing(watch, &mut delivered, &known_events);
-            if let Some(vanished) = &vanished {
-                vanished.judge(watch, &mut delivered, &known_events);
+            if !(is_exact && headers::has_outdated_start(watch, &reached)) {
+                missing(watch, &mut delivered, &known_events);
+                if let Some(vanished) = &vanished {
+                    vanished.judge(watch, &mut delivered, &known_events);
+                }
             }
             let has_right_events = !delivered.breaches.has_wrong_events();
             rules.judge(watch, earlier, &mut delivered.breaches);

@@ -272,7 +272,7 @@ impl Explainer<'_, '_> {
             DifferenceKind::Deleted => format!("wrong count of deleted keys: {name}: {answered}"),
             DifferenceKind::More => format!("wrong `more`: {name} says {answered}"),
             DifferenceKind::Presence if *expected == Side::KeyValue(None) => {
-                format!("unexpected key: {name} returned a key-value{of}, which should not exist")
+                format!("unexpected key: {name} wrongly returned a key-value{of}")
             }
             DifferenceKind::Presence => {
                 format!("a key is missing: {name} returned no key-value{of}")
@@ -316,7 +316,7 @@ impl Explainer<'_, '_> {
         lines.push(format!("The response is {answered}."));
         lines.push(match branch {
             Some(branch) if *kind == DifferenceKind::Branch => describe_wrong_branch(branch, at),
-            _ => format!("The writes up to revision {at} leave {expected}."),
+            _ => describe_expected(difference, at),
         });
         let mut finding = self.finding(title, lines, &ops);
         finding.members = vec![self.op(op).member.to_owned()];
@@ -344,4 +344,18 @@ impl Explainer<'_, '_> {
         let after = puts.partition_point(|(made, _)| *made <= revision);
         after.checked_sub(1).map(|last| puts[last])
     }
+}
+
+fn describe_expected(difference: &Difference, at: i64) -> String {
+    let expected = &difference.expected;
+    let rule = match difference.kind {
+        DifferenceKind::Count | DifferenceKind::Deleted => format!("the count must be {expected}"),
+        DifferenceKind::More => format!("`more` must be {expected}"),
+        DifferenceKind::Order => format!("the requested order has {expected} in this place"),
+        DifferenceKind::Presence if *expected == Side::KeyValue(None) => {
+            "the key is absent, or the request does not select it".into()
+        }
+        _ => return format!("The writes up to revision {at} leave {expected}."),
+    };
+    format!("After the writes up to revision {at}, {rule}.")
 }

@@ -40,6 +40,16 @@ fn a_watch_gets_the_deletes_of_expired_and_revoked_leases() {
 }
 
 #[test]
+fn an_outdated_header_at_creation_makes_no_earlier_event_due() {
+    let mut script = Script::usual();
+    let id = script.invoke(Request::Watch(since(0)));
+    script.deliver(id, vec![created(0)]);
+    script.put("k/1", "later");
+    script.deliver(id, vec![message(&script.events(9, 9))]);
+    finds(&script, &["watch-header created"]);
+}
+
+#[test]
 fn each_field_of_a_message_is_judged() {
     type Edit = fn(&mut Vec<WatchResponse>);
     let edits: [(Edit, &[&str]); 14] = [

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use checker::history::words::printable;
+use checker::history::words::{count, printable};
 use checker::verdict::Guarantee;
 use client::calls::Call;
 use reports::quoted;
@@ -82,7 +82,7 @@ pub(crate) fn render(finding: &HuntFinding, sections: &Sections) -> String {
     }
     let tried = finding.tried.iter();
     let tried = tried.map(|ReproductionRate { store, shown, runs }| {
-        format!("{store} in {shown} of {runs} runs")
+        format!("{store} in {shown} of {}", count(*runs as usize, "run"))
     });
     let tried = tried.collect::<Vec<_>>().join(", ");
     let _ = if finding.is_confirmed() {

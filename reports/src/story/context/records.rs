@@ -100,7 +100,9 @@ fn step(
     let ends_fault = span
         .traits
         .is_some_and(|traits| matches!(traits.role, Role::Undo(_)));
-    if !span.was_done() || only_arms || ends_fault {
+    // `holds` selects the holds that matter, and the first one seldom does.
+    let is_first_hold = span.is_of_delays() && span.trigger.is_some();
+    if !span.was_done() || only_arms || ends_fault || is_first_hold {
         return None;
     }
     let text = match (&span.trigger, span.phrase(), span.outcome) {

@@ -210,7 +210,7 @@ impl<'a> Issue<'a> {
             reproduction += &self.script_section(script, runs);
             write_whole(&dir.join(SCRIPT), script.as_bytes())?;
         }
-        let mut expected = format!("These guarantees hold (see {GUARANTEES}):\n");
+        let mut expected = format!("These guarantees must hold (see {GUARANTEES}):\n");
         for guarantee in &self.violated {
             let _ = write!(expected, "\n* `{guarantee}`: {}.", guarantee.promise());
         }

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use checker::history::words::count;
 use failpoints::ports::{self, PortLease};
 use failpoints::process::{Temporary, TimedCommand};
 use runner::system::signals;
@@ -38,8 +39,9 @@ impl fmt::Display for ScriptRuns {
         }
         write!(
             f,
-            "reproduced the failure in {} of {} runs",
-            self.reproduced, self.runs
+            "reproduced the failure in {} of {}",
+            self.reproduced,
+            count(self.runs as usize, "run")
         )?;
         if self.could_not_run > 0 {
             write!(f, " ({} inconclusive)", self.could_not_run)?;
