@@ -209,7 +209,7 @@ fn describe_new_watch(recorded: &Recorded<'_>, finding: &Finding) -> Option<Stri
         .iter()
         .find(|message| message.response.created)?;
     let age = finding.at?.checked_sub(created.at)?;
-    (age < NEW_NS).then(|| {
+    (1..NEW_NS).contains(&age).then(|| {
         format!(
             "The watch went wrong only {} after its creation.",
             clock::span(age)

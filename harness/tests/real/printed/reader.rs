@@ -126,6 +126,7 @@ impl Reader {
             .command
             .replace("BINARY", &format!("'{}'", build.display()));
         // With fewer clients, a plan may fail only in some runs.
+        let command = command.split(" --runs ").next().unwrap();
         let printed = reader.paste(&format!("{command} --runs 100"));
         assert_eq!(
             (printed.exit, printed.shows(failure)),

@@ -8,6 +8,7 @@ use std::time::Instant;
 use runner::campaign::odds::HitCount;
 use scenarios::plan::Plan;
 
+use super::delays::{Narrowed, has_few_lines};
 use super::premises::{keeps_failed_step, keeps_premises};
 use super::reference::Reference;
 use super::search::{Judge, Stop};
@@ -35,6 +36,8 @@ pub(super) struct RunJudge<'a> {
     pub(super) best: &'a mut Trial,
     /// Whether a candidate was skipped because only a reference could have vouched for it.
     pub(super) lacked_reference: bool,
+    /// The last accepted plan that delays only a few lines. Later ones may have no delays.
+    pub(super) narrowed: Option<Narrowed>,
 }
 
 impl RunJudge<'_> {
@@ -78,6 +81,11 @@ impl Judge for RunJudge<'_> {
         let is_accepted = fails_repeatedly(trial.seen, patience).ok_or(Stop::OutOfTime)?
             && self.spares_sound_store(plan)?;
         if is_accepted {
+            if let Some(run) = &trial.run
+                && has_few_lines(plan)
+            {
+                self.narrowed = Some(Narrowed::of(plan, run)?);
+            }
             std::mem::swap(self.best, &mut trial);
         }
         trial.discard()?;
@@ -111,7 +119,7 @@ fn runs_per_failure(original: HitCount) -> u64 {
     (MISS_CHANCE.log(1.0 - rate).ceil() as u64).max(2)
 }
 
-/// How many runs in a row must lack a failure with this rate, to show that what they omit was needed.
+/// How many runs miss a failure with this rate only once in a hundred times.
 pub(super) fn runs_to_rule_out(seen: HitCount) -> u64 {
     2 * runs_per_failure(seen)
 }

@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use checker::history::words::count;
 use checker::known::{Failure, Target};
-use checker::verdict::{Exit, Judgement, Verdict};
+use checker::verdict::{Exit, Guarantee, Judgement, Verdict};
 use failpoints::process::Temporary;
 use hunter::issue::{Issue, PAGE, SCRIPT, ScriptRuns};
 use reports::{focus, is_divergence, reproduce_elsewhere, rows};
@@ -39,7 +39,7 @@ use scenarios::plan::Plan;
 use serde::Serialize;
 
 use self::cuts::Onset;
-use self::delays::HeldLine;
+use self::delays::{HeldLine, Narrowed};
 use self::judge::{REPRODUCTIONS, RunJudge, runs_to_rule_out};
 use self::reference::Reference;
 pub use self::reference::ReferenceStores;
@@ -89,7 +89,7 @@ pub struct Shrunk {
     #[serde(skip)]
     lacked_reference: bool,
     controls: Vec<PlanRate>,
-    /// The few lines at which the smallest plan holds threads, if it passes without them.
+    /// The few lines at which a hold makes the failure more likely.
     held_lines: Vec<HeldLine>,
     dir: Option<PathBuf>,
     page: Option<PathBuf>,
@@ -211,7 +211,7 @@ pub fn shrink_against(
         time,
         print,
         interruption: None,
-        needs_lines: false,
+        narrowed: None,
         result: Shrunk::default(),
     };
     shrinker.result.exit = shrinker.run(plan, &references, &options)?.code();
@@ -226,8 +226,7 @@ struct Shrinker<'a> {
     print: &'a dyn Fn(&str),
     /// The signal or alarm that stopped a run.
     interruption: Option<&'static str>,
-    /// Whether the smallest plan delays only a few lines, and has been seen to pass without them.
-    needs_lines: bool,
+    narrowed: Option<Narrowed>,
     result: Shrunk,
 }
 
@@ -264,8 +263,10 @@ impl Shrinker<'_> {
             Err(Stop::OutOfTime) => {}
             Err(Stop::Error(error)) => self.note_interruption(Err(error))?,
         }
-        let end = self.confirm_lines(&best);
-        self.note_interruption(end)?;
+        if let Some(narrowed) = self.narrowed.take() {
+            let end = self.confirm_lines(narrowed);
+            self.note_interruption(end)?;
+        }
         while let Some(control) = self.run_controls(&mut best)? {
             std::mem::replace(&mut best, control).discard()?;
         }
@@ -392,32 +393,41 @@ impl Shrinker<'_> {
             single_runs_deadline: self.deadline(SINGLE_RUNS_END),
             best,
             lacked_reference: false,
+            narrowed: None,
         };
         let end = search::search(&plan, onset, &suspects, &mut judge);
         self.result.lacked_reference = judge.lacked_reference;
+        self.narrowed = judge.narrowed;
         end
     }
 
-    /// A failure that also occurs without delays leads the search to arbitrary lines, which must not be named.
-    fn confirm_lines(&mut self, best: &Trial) -> anyhow::Result<()> {
-        let Some(plain) = search::without_delays(&best.plan) else {
+    /// Names the lines if the plan fails more often with their delays than without. Otherwise the search has followed failures
+    /// that had nothing to do with them.
+    fn confirm_lines(&mut self, narrowed: Narrowed) -> anyhow::Result<()> {
+        let Some(plain) = search::without_delays(&narrowed.plan) else {
             return Ok(());
         };
-        if !delays::has_few_lines(&best.plan) {
-            return Ok(());
+        let mut trials = [narrowed.plan, plain].map(Trial::of);
+        let conclusive = |trial: &Trial| HitCount {
+            runs: trial.seen.runs - trial.inconclusive,
+            ..trial.seen
+        };
+        let is_confirmed = |trials: &[Trial]| {
+            delays::fails_more_often(conclusive(&trials[0]), conclusive(&trials[1]))
+        };
+        let end = self.tester.run(
+            "with and without the delayed lines",
+            Build::Tested,
+            &mut trials,
+            CONTROL_RUNS_MAX,
+            self.deadline(SCRIPT_END),
+            is_confirmed,
+        );
+        if is_confirmed(&trials) {
+            self.result.held_lines = narrowed.lines;
         }
-        let runs = runs_to_rule_out(best.seen);
-        let deadline = self.deadline(SCRIPT_END);
-        let has_failed = |seen: HitCount| seen.shown > 0;
-        let trial = self.tester.run_plan(
-            "without delayed threads",
-            &plain,
-            runs,
-            deadline,
-            has_failed,
-        )?;
-        self.needs_lines = !has_failed(trial.seen) && trial.seen.runs - trial.inconclusive == runs;
-        trial.discard()
+        trials.into_iter().try_for_each(Trial::discard)?;
+        end
     }
 
     /// The result names the reference only once that has passed the smallest plan too.
@@ -433,24 +443,18 @@ impl Shrinker<'_> {
     /// Tests the script, and writes the page into the directory of the kept run.
     fn write_issue(&mut self, best: &Trial, dir: &Path) -> anyhow::Result<()> {
         let plan = &best.plan;
-        pass_on(self.tester.target, dir)?;
+        let target = without_other_crash_states(self.tester.target, &judging::read_verdict(dir)?);
+        pass_on(&target, dir)?;
         let (judgement, _) = judging::judge_and_write(dir, false)?;
         let judgement = focus::on_target(&judgement, self.tester.target).into_owned();
         let story = judging::write_report(dir, &judgement)?;
         let judgement = only_headline(only_wanted(judgement, self.tester.target));
         let mut issue = Issue::new(plan, &judgement, &story);
         self.try_script(plan, &mut issue)?;
-        if self.needs_lines {
-            self.result.held_lines = delays::name_lines(dir)?;
-        }
         let summary = self.result.describe_plan(plan);
         let command = reproduce_command(short_path(dir), plan);
-        issue.write(
-            dir,
-            best.seen,
-            &summary,
-            &reproduce_elsewhere("report.html", plan),
-        )?;
+        let elsewhere = reproduce_elsewhere("report.html", plan) + &attempts_flag(best.seen);
+        issue.write(dir, best.seen, &summary, &elsewhere)?;
         let script = match issue.script_runs() {
             Ok(runs) if !runs.has_reproduced() => format!("none, because it {runs}"),
             Ok(runs) if self.result.script_omits.is_empty() => format!("{SCRIPT} {runs}"),
@@ -500,8 +504,6 @@ impl Shrinker<'_> {
             |trials| controls::find_adoptable(plan, trials).is_some(),
         );
         self.note_interruption(end)?;
-        let fails_without_delays = |trial: &Trial| trial.seen.shown > 0 && !trial.plan.has_delays();
-        self.needs_lines &= !trials.iter().any(fails_without_delays);
         if let Some(index) = controls::find_adoptable(plan, &trials) {
             return Ok(Some(trials.swap_remove(index)));
         }
@@ -517,6 +519,26 @@ impl Shrinker<'_> {
         }
         Ok(None)
     }
+}
+
+/// Gives `reproduce` enough attempts for a plan that does not always fail.
+fn attempts_flag(seen: HitCount) -> String {
+    if seen.shown == seen.runs {
+        return String::new();
+    }
+    format!(" --runs {}", runs_to_rule_out(seen))
+}
+
+/// Crash states can show a second bug. An issue is about its headline, so that bug must not count as a reproduction.
+fn without_other_crash_states(target: &Target, judgement: &Judgement) -> Target {
+    let mut target = target.clone();
+    let focused = focus::on_target(judgement, &target);
+    if focus::chosen(&focused).is_some_and(|(check, _)| check.guarantee != Guarantee::Recovers) {
+        target
+            .wanted
+            .retain(|failure| failure.guarantee != Some(Guarantee::Recovers));
+    }
+    target
 }
 
 /// Removes the violations that a verdict has besides the target, unless that is any violation.
@@ -587,4 +609,17 @@ fn size(plan: &Plan) -> String {
         s(clients as u64),
         s(members.into())
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rarer_failure_gets_more_attempts() {
+        let flag = |shown, runs| attempts_flag(HitCount { shown, runs });
+        assert_eq!(flag(3, 3), "");
+        assert_eq!(flag(2, 5), " --runs 10");
+        assert_eq!(flag(1, 30), " --runs 72");
+    }
 }

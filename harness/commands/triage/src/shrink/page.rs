@@ -33,7 +33,11 @@ impl Shrunk {
             .held_lines
             .iter()
             .map(|held| format!("{} in {}", code(&held.line), code(&held.function)));
-        write_list(&mut text, "It holds threads only at these lines:", lines);
+        write_list(
+            &mut text,
+            "The failure is more frequent if threads are held at these lines, so they are in or near a race's window:",
+            lines,
+        );
         let controls = self.controls.iter().filter(|control| control.runs > 0);
         // The last control is the whole plan, whose rate the page has already given.
         if controls.clone().count() > 1 {

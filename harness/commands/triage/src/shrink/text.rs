@@ -4,7 +4,7 @@
 //!
 //! - `exit` is the exit code, and `complete` says whether the search finished.
 //! - `original`, `smallest` and `controls` are plans, each with `plan`, `runs` and `reproduced`.
-//! - `held_lines` has the `line` and `function` at which the smallest plan holds threads, if those are few.
+//! - `held_lines` has the `line` and `function` at which a hold makes the failure more likely.
 //! - `passes_on` is the reference that passed the original and the smallest plan, or `null`.
 //! - `dir`, `page` and `script` are paths, or `null`.
 //! - `script_runs` has the counts `runs`, `reproduced` and `could_not_run`, and the script's `output`.
@@ -62,7 +62,7 @@ impl Shrunk {
         lines.push(rows::labelled("Original", &self.original.brief()));
         lines.extend(smaller.map(|smallest| rows::labelled("Smallest", &smallest.brief())));
         for (index, held) in self.held_lines.iter().enumerate() {
-            let label = if index == 0 { "Held only at" } else { "" };
+            let label = if index == 0 { "Race window" } else { "" };
             let place = format!("{} in {}", held.line, held.function);
             lines.push(rows::labelled(label, &place));
         }
