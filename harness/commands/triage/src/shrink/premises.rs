@@ -7,10 +7,12 @@
 //! A `request`, `expect` or `token_lifetime` step, or the step that failed, therefore keeps all earlier steps with
 //! their delays, all clients and all members. Such a step in the background, or a limit, keeps everything.
 
+use std::collections::BTreeSet;
+
 use checker::history::action_traits::Role;
 use checker::known::{Failure, Target};
 use checker::verdict::{FindingKind, Guarantee};
-use scenarios::plan::{Plan, Step};
+use scenarios::plan::{Action, Plan, Step};
 
 pub(super) fn is_expectation(step: &Step) -> bool {
     step.action.traits().role == Role::Expectation
@@ -18,6 +20,8 @@ pub(super) fn is_expectation(step: &Step) -> bool {
 
 /// Whether a store that meets the expectations and limits of `plan` must also meet those that are left in `smaller`.
 pub(super) fn keeps_premises(plan: &Plan, smaller: &Plan) -> bool {
+    let plan = &without_random_holds(plan);
+    let smaller = &without_random_holds(smaller);
     let has_same_setup = has_same_setup(plan, smaller);
     let outlasts_its_step = |step: &Step| step.background && is_expectation(step);
     if !smaller.limits.is_empty() || smaller.steps.iter().any(outlasts_its_step) {
@@ -27,6 +31,16 @@ pub(super) fn keeps_premises(plan: &Plan, smaller: &Plan) -> bool {
         Some(last) => has_same_setup && plan.steps.starts_with(&smaller.steps[..=last]),
         None => true,
     }
+}
+
+/// No expectation can rely on delays in all of etcd's code, which may hold any thread or none.
+fn without_random_holds(plan: &Plan) -> Plan {
+    let is_random = |index: &usize| matches!(&plan.steps[*index].action, Action::DelayThreads(delays) if delays.covers_all_code());
+    let random: BTreeSet<_> = (0..plan.steps.len()).filter(is_random).collect();
+    if random.is_empty() {
+        return plan.clone();
+    }
+    plan.without_steps(&random).unwrap_or_else(|| plan.clone())
 }
 
 /// Whether a store that completes the steps of `plan` must also complete those of `smaller`, if the target is a failed step.
@@ -66,6 +80,7 @@ mod tests {
     use scenarios::plan::Limit;
 
     use super::super::search::tests::{built_in, smallest_where};
+    use super::super::search::without_delays;
     use super::*;
 
     #[test]
@@ -82,6 +97,17 @@ mod tests {
         assert!(least.steps.len() < plan.steps.len());
         assert_eq!(least.cluster, plan.cluster);
         assert_eq!(least.traffic.clients, plan.traffic.clients);
+    }
+
+    #[test]
+    fn the_delays_of_a_storm_are_not_a_premise() {
+        let plan = built_in("storm-auth");
+        assert!(plan.steps.iter().any(is_expectation));
+        assert!(keeps_premises(&plan, &without_delays(&plan).unwrap()));
+        assert!(!keeps_premises(
+            &plan,
+            &plan.without_steps(&[1].into()).unwrap()
+        ));
     }
 
     #[test]
