@@ -429,6 +429,31 @@ mod tests {
         }
     }
 
+    /// The issues are those of `Regression()` in etcd's `tests/robustness/scenarios/scenarios.go`.
+    #[test]
+    fn the_suite_that_replaces_etcds_regression_tests_has_a_scenario_for_each() {
+        let page = include_str!("../../../../docs/etcd-robustness.md");
+        let (_, row) = page.split_once("TestRobustnessRegression` | ").unwrap();
+        let command = row.split('`').nth(1).unwrap();
+        let (_, rest) = command.split_once("--suite ").unwrap();
+        let suite = SuiteName::from_str(rest.split(' ').next().unwrap(), false).unwrap();
+        let names: Vec<_> = suite
+            .scenarios()
+            .into_iter()
+            .map(|scenario| scenario.name)
+            .collect();
+        for id in [
+            "13766", "14370", "14685", "15220", "15271", "17529", "17780", "18089", "19179",
+            "20221",
+        ] {
+            let bug = scenarios::bugs::find(id).unwrap();
+            assert!(
+                bug.scenarios.iter().any(|name| names.contains(name)),
+                "{id}"
+            );
+        }
+    }
+
     #[test]
     fn smoke_reproduces_the_bugs_of_the_readme_on_both_stores() {
         for id in ["14685", "14571"] {

@@ -167,7 +167,7 @@ impl Machine {
         }
     }
 
-    /// Writes a `gauntlet` that runs these scenarios in place of `smoke` or `full`, and returns its path.
+    /// Writes a `gauntlet` that runs these scenarios in place of `smoke`, `full` or `nightly`, and returns its path.
     fn quick_gauntlet(&self, scenarios: &[&str]) -> PathBuf {
         let names = scenarios.iter().map(|name| {
             if !QUICK.contains(name) {
@@ -186,7 +186,7 @@ impl Machine {
 [[ $1 != ci || " $* " == *" --suite "* || ${{2:-}} != -* ]] || set -- "$@" --suite smoke
 while (($#)); do
     case "$1 ${{2:-}}" in
-    "--suite smoke" | "--suite full") args+=({}); shift ;;
+    "--suite smoke" | "--suite full" | "--suite nightly") args+=({}); shift ;;
     *) args+=("$1") ;;
     esac
     shift

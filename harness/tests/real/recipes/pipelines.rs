@@ -9,6 +9,7 @@ use super::*;
 fn gitlab_shards_run_everything_once() {
     let job = &parse_yaml(&code_block(RECIPES, "yaml", "CI_NODE_INDEX"))["gauntlet"];
     let script = Vec::from_iter(list(&job["script"]).iter().map(string)).join("\n");
+    let script = script.replace(" --for 3h", "");
     let total = job["parallel"].as_u64().unwrap();
     let mut all = Vec::new();
     for index in 1..=total {
@@ -40,7 +41,7 @@ fn jenkins_finds_the_files_that_it_collects() {
     let machine = Machine::new(0);
     let gauntlet = machine.quick_gauntlet(&QUICK[..1]);
     let shell = |line: &str| succeed(machine.command(&gauntlet).args(["sh", "-ec", line]));
-    shell(argument("sh"));
+    shell(&argument("sh").replace("--for 10m", "--for 1s"));
     let junit = shell(&format!("cat {}", argument("junit")));
     assert!(junit.contains(r#"name="quick-a""#), "{junit}");
     let archived = shell(&format!("ls -d {}", argument("archiveArtifacts")));
