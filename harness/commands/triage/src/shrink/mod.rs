@@ -331,7 +331,8 @@ impl Shrinker<'_> {
 
     fn run_original(&mut self, plan: Plan, runs_max: u64) -> anyhow::Result<Trial> {
         let mut trial = Trial::of(plan);
-        let (soon, deadline) = (self.deadline(ORIGINAL_END), self.deadline(SCRIPT_END));
+        let soon = self.deadline(ORIGINAL_END);
+        let deadline = self.deadline(SCRIPT_END);
         let enough = |trials: &[Trial]| {
             let seen = trials[0].seen;
             seen.shown >= REPRODUCTIONS || (seen.shown > 0 && Instant::now() >= soon)
@@ -408,12 +409,8 @@ impl Shrinker<'_> {
             return Ok(());
         };
         let mut trials = [narrowed.plan, plain].map(Trial::of);
-        let conclusive = |trial: &Trial| HitCount {
-            runs: trial.seen.runs - trial.inconclusive,
-            ..trial.seen
-        };
         let is_confirmed = |trials: &[Trial]| {
-            delays::fails_more_often(conclusive(&trials[0]), conclusive(&trials[1]))
+            delays::fails_more_often(trials[0].conclusive(), trials[1].conclusive())
         };
         let end = self.tester.run(
             "with and without the delayed lines",
@@ -512,9 +509,7 @@ impl Shrinker<'_> {
             best.seen.runs += whole.seen.runs;
         }
         for (label, trial) in labels.into_iter().zip(trials) {
-            // An inconclusive run does not show that the failure is gone.
-            let runs = trial.seen.runs - trial.inconclusive;
-            let control = PlanRate::new(label, HitCount { runs, ..trial.seen });
+            let control = PlanRate::new(label, trial.conclusive());
             self.result.controls.push(control);
         }
         Ok(None)

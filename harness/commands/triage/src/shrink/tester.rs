@@ -41,7 +41,7 @@ pub(super) struct Trial {
     pub(super) seen: HitCount,
     passed: u64,
     /// The runs in `seen` that say nothing about the failure.
-    pub(super) inconclusive: u64,
+    inconclusive: u64,
     /// The directory of the first run that reproduced the failure.
     pub(super) run: Option<PathBuf>,
 }
@@ -54,6 +54,14 @@ impl Trial {
             passed: 0,
             inconclusive: 0,
             run: None,
+        }
+    }
+
+    /// The count without the inconclusive runs, which do not show that the failure is gone.
+    pub(super) fn conclusive(&self) -> HitCount {
+        HitCount {
+            runs: self.seen.runs - self.inconclusive,
+            ..self.seen
         }
     }
 
