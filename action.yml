@@ -2,10 +2,10 @@ name: gauntlet
 description: Tests etcd under faults, and fails on regressions against a base build, or on violations that no known bug explains.
 inputs:
   store:
-    description: Stores, one per line. etcd@3.7.4, the path of a binary, or a command (docs/stores.md). Required unless install-only is true.
+    description: Stores, one per line. etcd@3.7.5, the path of a binary, or a command (docs/stores.md). Required unless install-only is true.
     default: ""
   against:
-    description: The base build to compare the store with (docs/comparing.md), such as base/bin/etcd or etcd@3.7.4.
+    description: The base build to compare the store with (docs/comparing.md), such as base/bin/etcd or etcd@3.7.5.
     default: ""
   suite:
     description: smoke, full, explore or nightly. By default smoke, unless scenarios, nemesis, workload or args select something else.

@@ -18,13 +18,13 @@ save_scenarios() {
 # Puts etcdctl or etcdutl on the PATH. Their replace directives rule out `go install`.
 tool() {
     mkdir "$1"
-    (cd "$1" && go mod init tool && go get "go.etcd.io/etcd/$1/v3@v3.7.4" && go build "go.etcd.io/etcd/$1/v3")
+    (cd "$1" && go mod init tool && go get "go.etcd.io/etcd/$1/v3@v3.7.5" && go build "go.etcd.io/etcd/$1/v3")
     PATH=$PWD/$1:$PATH
 }
 
 # Data directories of a sound cluster, as PREFIX1 to PREFIX3.
 data_dirs() {
-    gauntlet run steady --store etcd@3.7.4 --for 500ms --keep-data --out sound
+    gauntlet run steady --store etcd@3.7.5 --for 500ms --keep-data --out sound
     for n in 1 2 3; do cp -a "sound/latest/members/m$n/data" "$1$n"; done
 }
 
@@ -35,7 +35,7 @@ tls_cluster() {
     "${new[@]}" -subj /CN=member -keyout KEY_FILE -out CERT_FILE -CA CA_FILE -CAkey ca.key \
         -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE
     tool etcdctl
-    etcd=$(release 3.7.4)
+    etcd=$(release 3.7.5)
     for n in 1 2 3; do
         "$etcd" --name m$n --client-cert-auth --trusted-ca-file CA_FILE --cert-file CERT_FILE --key-file KEY_FILE \
             --{listen,advertise}-client-urls=https://127.0.0.1:${n}2379 \

@@ -21,7 +21,7 @@ jobs:
       - run: cargo build --locked
       - run: |
           PATH=$PATH:$(micromamba run -n kubernetes printenv CONDA_PREFIX)/bin
-          target/debug/gauntlet test ${{ matrix.scenario }} --after 15s --store etcd@3.7.4 -- docs/kubernetes/apiservers.sh 60
+          target/debug/gauntlet test ${{ matrix.scenario }} --after 15s --store etcd@3.7.5 -- docs/kubernetes/apiservers.sh 60
       - if: failure()
         uses: actions/upload-artifact@v5
         with:

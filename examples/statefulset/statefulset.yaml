@@ -32,7 +32,7 @@ spec:
       shareProcessNamespace: true
       containers:
         - name: etcd
-          image: gauntlet-etcd:3.7.4 # Build it from the Containerfile beside this file.
+          image: gauntlet-etcd:3.7.5 # Build it from the Containerfile beside this file.
           command: [sleep, infinity]
           securityContext:
             capabilities: {add: [NET_ADMIN]}
@@ -71,5 +71,5 @@ spec:
   serviceAccountName: gauntlet
   containers:
     - name: gauntlet
-      image: gauntlet-etcd:3.7.4
+      image: gauntlet-etcd:3.7.5
       command: [sleep, infinity]

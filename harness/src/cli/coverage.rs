@@ -21,7 +21,7 @@ use crate::cli::conclusion::{Conclusion, Coverage};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
-  gauntlet coverage --store etcd@3.7.4
+  gauntlet coverage --store etcd@3.7.5
   gauntlet coverage steady quota mine.toml --store etcd@3.6.17 --runs 3
 
 The release is built once from source with Go's coverage instrumentation, so Go is required. OUT/coverage.html \
@@ -37,7 +37,7 @@ Functions that the etcd server never calls are not counted.";
 pub(super) struct Args {
     /// Scenario names or files [default: all].
     scenarios: Vec<String>,
-    /// The etcd release, for example etcd@3.7.4.
+    /// The etcd release, for example etcd@3.7.5.
     #[arg(long)]
     store: String,
     /// Number of runs of each scenario.
@@ -99,7 +99,7 @@ fn with_coverage(store: &str) -> anyhow::Result<String> {
         Err(error) if store.starts_with("etcd@") => Err(error.into()),
         _ => Err(usage(format!(
             "--store {store}: coverage needs an etcd release that gauntlet can build; pass \
-             etcd@VERSION, for example etcd@3.7.4"
+             etcd@VERSION, for example etcd@3.7.5"
         ))),
     }
 }
@@ -175,11 +175,11 @@ mod tests {
     #[test]
     fn only_releases_are_built_with_coverage() {
         let built = |store| with_coverage(store).map_err(|error| error.to_string());
-        assert_eq!(built("etcd@3.7.4").unwrap(), "etcd@3.7.4+cover");
-        assert_eq!(built("etcd@3.7.4+cover").unwrap(), "etcd@3.7.4+cover");
-        for other in ["etcd@3.7.4+race", "./etcd", "embedded"] {
+        assert_eq!(built("etcd@3.7.5").unwrap(), "etcd@3.7.5+cover");
+        assert_eq!(built("etcd@3.7.5+cover").unwrap(), "etcd@3.7.5+cover");
+        for other in ["etcd@3.7.5+race", "./etcd", "embedded"] {
             let error = built(other).unwrap_err();
-            assert!(error.contains("for example etcd@3.7.4"), "{error}");
+            assert!(error.contains("for example etcd@3.7.5"), "{error}");
         }
         assert!(built("etcd@3.7.x").unwrap_err().contains("3.7.x"));
     }

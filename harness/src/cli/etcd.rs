@@ -10,9 +10,9 @@ use crate::cli::conclusion::Conclusion;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
-  gauntlet etcd install 3.5.1 3.6 v3.7.4
-  gauntlet etcd install 3.7.4+race 3.7.4+cover 3.7.5+gofail
-  gauntlet etcd install 3.7.4 --from module
+  gauntlet etcd install 3.5.1 3.6 v3.7.5
+  gauntlet etcd install 3.7.5+race 3.7.5+cover 3.7.5+gofail
+  gauntlet etcd install 3.7.5 --from module
   gauntlet etcd path 3.5.1
   GAUNTLET_ETCD_BASE_URL=http://127.0.0.1:8000 gauntlet etcd install 3.5.9
 

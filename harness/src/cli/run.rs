@@ -41,7 +41,7 @@ Examples:
   gauntlet run defrag-crash --store etcd@3.5.1 --expect violated:linearizable
   gauntlet run defrag-crash --store etcd@3.5.16 --bug 14685
   gauntlet run random-kills --store etcd@3.5.1 --crash-states
-  gauntlet run upgrade --store etcd@3.5.37 --releases etcd@3.6.17,etcd@3.7.4
+  gauntlet run upgrade --store etcd@3.5.37 --releases etcd@3.6.17,etcd@3.7.5
   gauntlet run ./my-scenario.toml --store /usr/bin/etcd --seed 7 --json
   gauntlet run ./my-scenario.toml --set traffic.clients=1 --dry-run
   gauntlet run partitions --store cmd-file:examples/ssh/store.toml
@@ -100,7 +100,7 @@ pub(super) struct Args {
     /// Change a field of the scenario or of its plan, for example --set traffic.clients=1.
     #[arg(long = "set", value_name = "PATH=VALUE", value_parser = assignment)]
     set: Vec<(String, String)>,
-    /// Releases that members switch to, in order, instead of the scenario's own, for example etcd@3.6.17,etcd@3.7.4.
+    /// Releases that members switch to, in order, instead of the scenario's own, for example etcd@3.6.17,etcd@3.7.5.
     #[arg(long, value_name = "STORES", value_delimiter = ',')]
     releases: Vec<String>,
     /// Use TLS for client and peer connections.

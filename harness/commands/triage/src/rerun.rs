@@ -26,6 +26,10 @@ use crate::evidence::Evidence;
 use crate::original::{KeptState, Original, Selector};
 use crate::replay;
 
+/// How often `gauntlet reproduce` runs a plan without `--runs`.
+#[doc(hidden)]
+pub const ATTEMPTS_DEFAULT: u64 = 5;
+
 /// The plan to rerun, and what it may execute.
 pub struct Rerun<'a> {
     /// A job's output, a run directory, an archive of either, a `plan.toml` or a `report.html`.

@@ -34,9 +34,9 @@ use crate::cli::conclusion::Conclusion;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
-  gauntlet ci --store bin/etcd --against etcd@3.7.4 --for 10m
+  gauntlet ci --store bin/etcd --against etcd@3.7.5 --for 10m
   gauntlet ci --suite smoke --store bin/etcd
-  gauntlet ci --suite full --store etcd@3.5.37 --store etcd@3.7.4
+  gauntlet ci --suite full --store etcd@3.5.37 --store etcd@3.7.5
   gauntlet ci --suite explore --store etcd@3.7.5+gofail
   gauntlet ci --suite nightly --store etcd@3.6.17 --for 3h --out \"$ARTIFACTS\"
   gauntlet ci steady mine/*.toml --store bin/etcd --runs 5

@@ -34,8 +34,8 @@ use crate::cli::conclusion::{Conclusion, Coverage};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
-  gauntlet hunt --store etcd@3.7.4 --for 8h
-  gauntlet hunt --store bin/etcd --store etcd@3.7.4 --for 30m
+  gauntlet hunt --store etcd@3.7.5 --for 8h
+  gauntlet hunt --store bin/etcd --store etcd@3.7.5 --for 30m
   gauntlet hunt --replay hunt/finds/NAME/requests.jsonl --store etcd@3.6.17
 
 Each distinct finding gets a directory under hunt/finds, with a README.md that can be filed as an issue. Run \

@@ -21,7 +21,7 @@ use runner::system::usage::usage;
 use serde::Serialize;
 use triage::original::Original;
 use triage::proof::{Evidence, FailureRate, parse_percentage};
-use triage::rerun::{Repetition, has_failed};
+use triage::rerun::{ATTEMPTS_DEFAULT, Repetition, has_failed};
 
 use self::tally::{Expected, Goal, Tally};
 use super::KnownBugs;
@@ -43,7 +43,6 @@ but the interleaving may differ.
 With --expect, they suit `git bisect run`: 0 as expected, 1 not as expected, 125 the build cannot be judged, \
 128 invalid flags or files, 130 interrupted. See docs/reproducing.md.";
 
-const ATTEMPTS_DEFAULT: u64 = 5;
 const ATTEMPTS_MAX: u64 = 100_000;
 /// The most runs with which the failure rate is measured.
 const MEASURED_MAX: u64 = 30;

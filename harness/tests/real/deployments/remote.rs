@@ -45,13 +45,13 @@ fn write_scenario(gauntlet: &Gauntlet, steps: &[&str]) {
 }
 
 #[test]
-#[ignore = "needs root, sshd, nftables and etcd 3.7.4"]
+#[ignore = "needs root, sshd, nftables and etcd 3.7.5"]
 fn the_ssh_example_survives_kills_and_partitions() {
     let gauntlet = Gauntlet::new();
     let store = example(&gauntlet, "ssh", &[]);
     let runs = run(
         &gauntlet,
-        "3.7.4",
+        "3.7.5",
         &store,
         &["random-kills", "partitions", "power-loss", "--seed", "1"],
     );
@@ -65,7 +65,7 @@ fn the_ssh_example_survives_kills_and_partitions() {
 #[ignore = "needs root, sshd, nftables and etcd 3.5.1"]
 fn the_ssh_example_reproduces_a_known_bug() {
     let gauntlet = Gauntlet::new();
-    let store = example(&gauntlet, "ssh", &[("3.7.4", "3.5.1")]);
+    let store = example(&gauntlet, "ssh", &[("3.7.5", "3.5.1")]);
     // One run can miss the window.
     let is_found = (1..=4).any(|seed: u32| {
         let runs = run(
@@ -80,7 +80,7 @@ fn the_ssh_example_reproduces_a_known_bug() {
 }
 
 #[test]
-#[ignore = "needs root, sshd, nftables and etcd 3.7.4"]
+#[ignore = "needs root, sshd, nftables and etcd 3.7.5"]
 fn commands_that_do_nothing_make_the_run_inconclusive() {
     let gauntlet = Gauntlet::new();
     let idle = [
@@ -95,7 +95,7 @@ fn commands_that_do_nothing_make_the_run_inconclusive() {
             "do = 'cut', target = 'm2'",
         ],
     );
-    let runs = run(&gauntlet, "3.7.4", &store, &["own.toml"]);
+    let runs = run(&gauntlet, "3.7.5", &store, &["own.toml"]);
     assert_eq!(runs[0]["verdict"], "inconclusive", "{runs:#?}");
     let faults = text(&dir_of(&runs[0]).join("faults.jsonl"));
     assert!(
@@ -106,7 +106,7 @@ fn commands_that_do_nothing_make_the_run_inconclusive() {
 }
 
 #[test]
-#[ignore = "needs root, sshd, nftables and etcd 3.7.4"]
+#[ignore = "needs root, sshd, nftables and etcd 3.7.5"]
 fn the_statefulset_example_is_healed_after_a_signal() {
     let gauntlet = Gauntlet::new();
     let store = example(
@@ -125,7 +125,7 @@ fn the_statefulset_example_is_healed_after_a_signal() {
         until grep -qs '"pause".*"end"' runs/latest/faults.jsonl; do kill -0 $gauntlet || exit; sleep 0.1; done
         show() { for pod in 0 1 2; do ip netns exec etcd-$pod sh -c 'nft list tables; ss -Hltn sport = 2379'; done; }
         show > before; kill -TERM $gauntlet; wait $gauntlet; echo "exit $?" > after; show >> after"#;
-    let mut command = beside_hosts(&gauntlet, "3.7.4");
+    let mut command = beside_hosts(&gauntlet, "3.7.5");
     assert!(
         command
             .args(["sh", "-c", script, GAUNTLET, &store])

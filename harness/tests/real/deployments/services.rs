@@ -27,24 +27,24 @@ fn assert_green(gauntlet: &Gauntlet, name: &str, programs: Option<&Path>) {
 }
 
 #[test]
-#[ignore = "needs etcd 3.7.4"]
+#[ignore = "needs etcd 3.7.5"]
 fn the_job_of_grpc_proxy_is_green() {
     let gauntlet = Gauntlet::new();
-    assert_green(&gauntlet, "grpc-proxy", etcd(&gauntlet, "3.7.4").parent());
+    assert_green(&gauntlet, "grpc-proxy", etcd(&gauntlet, "3.7.5").parent());
 }
 
 #[test]
-#[ignore = "needs etcd 3.7.4"]
+#[ignore = "needs etcd 3.7.5"]
 fn the_member_behind_grpc_proxies_is_a_target_of_faults() {
     let gauntlet = Gauntlet::new();
     let store = example(&gauntlet, "grpc-proxy", &[]);
     let scenario = "examples/grpc-proxy/backend-faults.toml";
     let mut command = gauntlet.command(&["run", "--json", scenario, "--store", &store]);
-    let runs = results(command.env("PATH", etcd(&gauntlet, "3.7.4").parent().unwrap()));
+    let runs = results(command.env("PATH", etcd(&gauntlet, "3.7.5").parent().unwrap()));
     assert_sound(&runs[0]);
     assert_eq!(runs[0]["faults"], 6, "{runs:#?}");
     let dir = dir_of(&runs[0]);
-    assert!(text(&dir.join("plan.toml")).contains("wrapped_etcd = \"3.7.4\""));
+    assert!(text(&dir.join("plan.toml")).contains("wrapped_etcd = \"3.7.5\""));
     let log = text(&dir.join("services/etcd/log"));
     assert_eq!(log.matches("starting an etcd server").count(), 2);
 

@@ -314,7 +314,7 @@ fn the_action_runs_own_scenarios_or_a_nemesis() {
     let runner = Runner::new(0, false);
     runner
         .machine
-        .cache_release(&runner.machine.path("home"), "3.7.4");
+        .cache_release(&runner.machine.path("home"), "3.7.5");
     let dir = runner.machine.path("workspace/tests/gauntlet");
     runner.machine.create_dir(&dir);
     let scenario = "name = 'mine'\ntitle = 'Brief traffic'\ntraffic.time = '500 ms'\n";

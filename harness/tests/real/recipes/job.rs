@@ -65,7 +65,7 @@ impl ControlPlane {
             "--unsafe-no-fsync --listen-client-urls={client} --advertise-client-urls={client} --listen-peer-urls={peer} \
              --initial-advertise-peer-urls={peer} --initial-cluster=default={peer}"
         );
-        plane.spawn(&release("3.7.4"), &flags);
+        plane.spawn(&release("3.7.5"), &flags);
         let flags = format!(
             "--etcd-servers={client} --bind-address=127.0.0.1 --advertise-address=127.0.0.1 --secure-port={port} \
              --endpoint-reconciler-type=none --cert-dir=certs --token-auth-file=tokens --service-account-key-file=public-key \
@@ -226,7 +226,7 @@ fn run_pod(machine: &Machine, pod: &Value, extra_args: &[&str]) -> (i32, String)
             "{dir:?} is not on a volume"
         );
     }
-    machine.cache_release(&home, "3.7.4");
+    machine.cache_release(&home, "3.7.5");
     add_earlier_finding(machine, &working_dir.join("hunt"));
     let args = list(&container["args"]).iter().map(string);
     let args = args.map(|arg| {

@@ -1,7 +1,7 @@
 //! Runs the documented recipes, each read from the file that documents it.
 //!
 //! These tests need root and the programs that `.ci/recipe-tools` installs. `GAUNTLET_TEST_BINARY` names another gauntlet
-//! binary to test, and `GAUNTLET_TEST_STORE` the etcd binary that stands for the user's own build (default: 3.7.4).
+//! binary to test, and `GAUNTLET_TEST_STORE` the etcd binary that stands for the user's own build (default: 3.7.5).
 
 mod github;
 mod job;
@@ -137,7 +137,7 @@ impl Machine {
         }
         link_or_copy(&gauntlet(), &machine.path("real/gauntlet"));
         let store = std::env::var_os("GAUNTLET_TEST_STORE");
-        let store = store.map_or_else(|| release("3.7.4"), PathBuf::from);
+        let store = store.map_or_else(|| release("3.7.5"), PathBuf::from);
         for build in ["workspace/bin/etcd", "workspace/base/bin/etcd"] {
             link_or_copy(&store, &machine.path(build));
         }

@@ -100,7 +100,7 @@ fn pods_share_the_grid_and_skip_what_needs_root() {
         arg => arg,
     }));
     let machine = Machine::new(NOBODY);
-    for version in ["3.6.17", "3.7.4"] {
+    for version in ["3.6.17", "3.7.5"] {
         machine.cache_release(&machine.path("home"), version);
     }
     let mut outcomes: Vec<String> = Vec::new();

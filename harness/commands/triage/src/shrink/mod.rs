@@ -47,7 +47,7 @@ use self::search::Stop;
 use self::tester::{Build, PlanTester, Trial};
 use crate::evidence::own_target;
 use crate::original::pass_on;
-use crate::rerun::{has_failed, reproduce_command, verdict_with_guarantees};
+use crate::rerun::{ATTEMPTS_DEFAULT, has_failed, reproduce_command, verdict_with_guarantees};
 
 /// The maximum number of runs of the original plan. A failure that needs more is too rare to shrink.
 const ORIGINAL_MAX: u64 = 30;
@@ -518,10 +518,11 @@ impl Shrinker<'_> {
 
 /// Gives `reproduce` enough attempts for a plan that does not always fail.
 fn attempts_flag(seen: HitCount) -> String {
-    if seen.shown == seen.runs {
+    let attempts = runs_to_rule_out(seen);
+    if seen.shown == seen.runs || attempts <= ATTEMPTS_DEFAULT {
         return String::new();
     }
-    format!(" --runs {}", runs_to_rule_out(seen))
+    format!(" --runs {attempts}")
 }
 
 /// Crash states can show a second bug. An issue is about its headline, so that bug must not count as a reproduction.
@@ -614,6 +615,7 @@ mod tests {
     fn a_rarer_failure_gets_more_attempts() {
         let flag = |shown, runs| attempts_flag(HitCount { shown, runs });
         assert_eq!(flag(3, 3), "");
+        assert_eq!(flag(19, 20), "");
         assert_eq!(flag(2, 5), " --runs 10");
         assert_eq!(flag(1, 30), " --runs 72");
     }
