@@ -18,7 +18,7 @@ Examples:
   gauntlet shrink runs/latest-violated
   gauntlet shrink report.html --for 30m --jobs 4
 
-Searches for the smallest plan that has the same failure about as often: first fewer steps, then fewer clients \
+Searches for the smallest plan that repeatedly has the same failure: first fewer steps, then fewer clients \
 and members, then less time. The plan must pass on a build that passes the original. Without such a build, it keeps \
 all that its expectations and limits may depend on. Finally, each remaining kind of fault is removed in turn to \
 measure its effect.

@@ -95,7 +95,7 @@ pub(super) struct Args {
     /// Seed of the first run; later runs count up from it [default: random].
     #[arg(long)]
     seed: Option<u64>,
-    /// Plant a known bug in the scenarios that reproduce it, to verify that the pipeline fails.
+    /// Plant a known bug in the scenarios that reproduce it and in every combination of a nemesis and a workload, to verify that the pipeline fails.
     #[arg(long, value_name = "ID")]
     bug: Option<String>,
     /// Directory for results.json, for failed and inconclusive runs, and for one run of each known bug.
@@ -316,7 +316,7 @@ enum SuiteName {
     Full,
     /// Every nemesis under every workload.
     Explore,
-    /// Every scenario and all of explore, repeatedly, with long runs of those whose faults can repeat, and a hunt for unknown bugs.
+    /// All of full and explore and the slowest scenarios, repeatedly, with long runs of those whose faults can repeat, and a hunt for unknown bugs.
     Nightly,
 }
 
