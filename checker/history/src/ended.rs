@@ -267,8 +267,8 @@ pub struct ProcessEvent {
     /// For an exit: the earlier planned actions that can have caused it, without those whose effect was over.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub causes: Vec<Cause>,
-    /// The last log lines of an exit, or its last fatal line with the first stack trace. Empty if the harness forced the
-    /// exit, or the process shut down cleanly after SIGTERM.
+    /// The last log lines of an exit, or its last fatal line with the first stack trace. Empty if the process shut down
+    /// cleanly after SIGTERM, or if the harness forced the exit before the process began to report a crash.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub last_lines: Vec<String>,
 }

@@ -145,7 +145,8 @@ pub const SCHEMA_MAJOR: u32 = 1;
 ///   crash's `in_power_cycle` in the story's `guarantees`.
 /// * 1.17: the purpose `comparison`, and shapes, wrong commits and missing syncs in the record of crash
 ///   states. A crash's lines are separated from the log lines that interrupted them. `exhausted` has the `pid` 0 if
-///   another store responded at a member's address. The effects `timed_out_revocations` and `left_out`.
+///   another store responded at a member's address. The effects `timed_out_revocations` and `left_out`. A process that was
+///   killed during a crash has `last_lines`.
 ///
 /// `plan.toml` has its own version. It has rounds from 1.5, `under_test` and `limits` from 1.7, `more_rounds` from 1.8,
 /// and crash states from 1.9. From 1.10 it has the event `writes`, `delay_threads`, `restore_options`,

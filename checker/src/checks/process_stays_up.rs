@@ -117,7 +117,7 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
             if line.pid.is_some() && line.line.contains(r#""level":"panic""#) {
                 panicking.push(line.pid);
             }
-            findings.add_violation(FindingKind::FatalLine, logged(line));
+            findings.add_violation(FindingKind::FatalLine, logged(line, &events));
         }
     }
     judge_races(&races, findings);
@@ -292,7 +292,9 @@ fn in_planned_end(line: &LogLine, events: &[&ProcessEvent]) -> bool {
         return in_shutdown(line, events);
     }
     end_of(line, events).is_some_and(|end| {
-        end.is_planned() && end.logged(&line.line) && !end.excuse().is_some_and(is_shutdown)
+        // Neither a shutdown nor a kill makes a process log a fatal line.
+        let only_ends_it = |cause: &Cause| is_shutdown(cause) || cause.how == How::Killed;
+        end.is_planned() && end.logged(&line.line) && !end.excuse().is_some_and(only_ends_it)
             || allowed::of_exit(end).any(|excuse| {
                 excuse.is_for(&line.member, FindingKind::FatalLine)
                     && excuse.lasts_at(line.at)
@@ -473,8 +475,11 @@ pub fn crash_frames(run: &Run<'_>, finding: &Finding) -> Vec<Frame> {
         |member: &String, at| finding.at == Some(at) && finding.members.contains(member);
     let mut fatal: Vec<_> = run.fatal_lines().collect();
     fatal.retain(|line| !starts_race(&line.line));
-    let mut exits = run.all_processes();
-    let lines: Vec<_> = match exits.find(|exit| is_reported(&exit.member, exit.at)) {
+    let events: Vec<_> = run.all_processes().collect();
+    let lines: Vec<_> = match events
+        .iter()
+        .find(|exit| is_reported(&exit.member, exit.at))
+    {
         Some(exit) => {
             let last_lines = exit.last_lines.iter().map(String::as_str);
             let fatal = fatal_lines_of(exit, &fatal);
@@ -484,13 +489,21 @@ pub fn crash_frames(run: &Run<'_>, finding: &Finding) -> Vec<Frame> {
             let own = fatal
                 .iter()
                 .filter(|line| is_reported(&line.member, line.at));
-            own.map(|line| line.line.as_str()).collect()
+            own.flat_map(|line| with_trace(line, &events)).collect()
         }
     };
     identifying_frames(crash_traces(lines))
 }
 
-fn logged(line: &LogLine) -> Finding {
+/// A fatal line, and the stack trace that its process printed before it was killed.
+fn with_trace<'a>(line: &'a LogLine, events: &[&'a ProcessEvent]) -> Vec<&'a str> {
+    match end_of(line, events) {
+        Some(end) if end.logged(&line.line) => end.last_lines.iter().map(String::as_str).collect(),
+        _ => vec![&line.line],
+    }
+}
+
+fn logged(line: &LogLine, events: &[&ProcessEvent]) -> Finding {
     let says = fatal_message(&line.line);
     let title = format!(
         "{} logged a fatal line at {}, and no planned exit explains it: {}",
@@ -499,7 +512,7 @@ fn logged(line: &LogLine) -> Finding {
         quote_message(&says)
     );
     let mut found = Finding::new(title, vec![line.line.clone()]);
-    found.facts.site = site(std::iter::once(line.line.as_str()));
+    found.facts.site = site(with_trace(line, events).into_iter());
     Finding {
         says,
         ..found.accusing(&[&line.member]).seen(line.at)

@@ -90,6 +90,21 @@ fn a_new_crash_ends_the_run_without_its_remaining_steps() {
 }
 
 #[test]
+fn a_panic_that_a_kill_interrupts_is_a_violation_with_its_site() {
+    let report = "panic: out of luck\n\ngoroutine 1 [running]:\n\
+                  go.etcd.io/etcd/server/v3/auth.(*authStore).Check(0x1)\n\tauth/store.go:254 +0x39";
+    // The store logs nothing after the report, so that its log ends there at the kill.
+    let body = failing_at_start(1, &format!("echo '{report}'; exec >/dev/null 2>&1"));
+    let steps = r#"{ do = "kill", target = "m1" }"#;
+    let gauntlet = prepare(&body, 1, steps);
+    expect(&gauntlet, RUN, 1, "out of luck");
+    let verdict = text(&gauntlet.out.path().join("runs/latest/verdict.json"));
+    let verdict: Value = serde_json::from_str(&verdict).unwrap();
+    let site = r#""site":"auth.(*authStore).Check""#;
+    assert!(verdict.to_string().contains(site), "{verdict:#}");
+}
+
+#[test]
 fn a_crash_after_a_removal_is_a_violation() {
     let body = format!("({})\n{PANIC}", embedded_store());
     let steps = r#"{ do = "member_remove", target = "leader" }"#;

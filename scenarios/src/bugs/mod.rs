@@ -547,6 +547,16 @@ mod tests {
     }
 
     #[test]
+    fn a_crash_with_a_known_site_is_also_known_if_a_kill_interrupts_it() {
+        for bug in record() {
+            for signature in bug.shows.iter().filter(|shows| !shows.site.is_empty()) {
+                let matches = |kind: &str| signature.what.iter().any(|what| what == kind);
+                assert!(!matches("exit") || matches("fatal-line"), "{bug}");
+            }
+        }
+    }
+
+    #[test]
     fn bug_ids_are_unique_and_their_scenarios_exist() {
         let library: BTreeSet<_> = crate::library()
             .iter()

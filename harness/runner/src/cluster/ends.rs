@@ -368,6 +368,9 @@ impl InjectedFaults {
             .filter(|fault| !fault.was_survived(exited, &end.last_lines))
             .map(|fault| fault.cause)
             .collect();
+        if end.excuse().is_some_and(|cause| cause.how == How::Killed) {
+            end.last_lines = logs::interrupted_report(&path, from, LAST_LINES);
+        }
         end.planned = end.excuse().is_some() && !end.is_failed_join();
         if let Some(cause) = end.excuse() {
             disruptions.note(cause.at);

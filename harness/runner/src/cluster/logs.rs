@@ -20,6 +20,9 @@ const LINE_BYTES_MAX: usize = 64 << 10;
 /// Go prints at most 100 frames of a goroutine, in two lines each, after the message and the runtime's own stack.
 const STACK_LINES_MAX: usize = 300;
 
+/// Only this much of a killed process's log is searched for a crash, so that its restart is not delayed.
+const REPORT_BYTES_MAX: u64 = 64 << 10;
+
 /// A process reports a rejected flag within this many lines of its log.
 const FLAG_ERROR_LINES: usize = 20;
 
@@ -335,6 +338,18 @@ pub(super) fn final_lines(path: &Path, from: u64, max: usize) -> Vec<String> {
         Ok(if fatal.is_empty() { last.into() } else { fatal })
     };
     read().unwrap_or_default()
+}
+
+/// The report of a crash that a killed process had begun to print, if any. Its log starts at `from`.
+pub(super) fn interrupted_report(path: &Path, from: u64, max: usize) -> Vec<String> {
+    let length = path.metadata().map_or(0, |metadata| metadata.len());
+    let tail = from.max(length.saturating_sub(REPORT_BYTES_MAX));
+    let lines = final_lines(path, tail, max);
+    if lines.iter().any(|line| starts_report(line)) {
+        lines
+    } else {
+        Vec::new()
+    }
 }
 
 /// The lines that say why a process exited. Its log starts at `from`.

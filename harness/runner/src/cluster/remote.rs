@@ -242,10 +242,9 @@ impl Cluster {
         };
         let (log, (log_from, number), process) = self.update(name, exited).await?;
         self.fetch_log(name).await?;
-        // A fatal line before a kill is not explained by it.
         let is_killed = causes.iter().any(|cause| cause.how == How::Killed);
         let last_lines = if is_killed {
-            Vec::new()
+            logs::interrupted_report(&log, log_from, LAST_LINES)
         } else {
             logs::final_lines(&log, log_from, LAST_LINES)
         };
