@@ -645,6 +645,23 @@ impl<'a> Hunt<'a> {
         Ok(self.finds.remove(&finding.name)?)
     }
 
+    /// Deletes this hunt's findings that a known bug explains.
+    #[doc(hidden)]
+    pub fn discard_known(&mut self) -> anyhow::Result<()> {
+        let known: Vec<_> = self
+            .own()
+            .filter(|entry| entry.finding.known.is_some())
+            .map(|entry| entry.finding.name.clone())
+            .collect();
+        for name in known {
+            self.progress.finds.remove(&name);
+            self.finds
+                .remove(&name)
+                .with_context(|| format!("cannot delete the finding {name}"))?;
+        }
+        self.progress.save()
+    }
+
     /// Uploads the findings that are unfinished, or that were finished before the hunt was resumed.
     pub fn upload_remaining(&mut self) {
         let findings = self.own().map(|entry| &entry.finding);

@@ -276,7 +276,7 @@ fn add_hunt(
         set_findings(suite, findings);
         files.save(suite);
     };
-    let summary = match hunt::hunt(&options, true, uploader, &mut save) {
+    let summary = match hunt::hunt(&options, hunt::KnownFindings::Discard, uploader, &mut save) {
         Ok(summary) => summary,
         Err(error) => {
             let message = format!("The hunt failed: {}", causes(&error));

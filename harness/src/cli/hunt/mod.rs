@@ -135,6 +135,18 @@ fn allowing_known(exit: Exit, allow_known: bool) -> Exit {
     }
 }
 
+/// What a hunt does with the findings that known bugs explain.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum KnownFindings {
+    /// They are kept, and fail the hunt.
+    Fail,
+    /// They are kept, and the hunt passes.
+    Allow,
+    /// They are named and then deleted, and the hunt passes. A job's artifact may be public, and some of these findings
+    /// have the requests of undisclosed bugs.
+    Discard,
+}
+
 pub(super) struct Summary {
     pub(super) conclusion: Conclusion,
     /// The findings that no known bug explains.
@@ -154,12 +166,12 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
 
 fn hunt_and_upload(args: &Args) -> anyhow::Result<Conclusion> {
     let mut uploader = Uploader::new(&args.upload.options(), args.shard)?;
-    let summary = hunt(
-        &args.options(),
-        args.allow_known,
-        &mut uploader,
-        &mut |_| {},
-    );
+    let known = if args.allow_known {
+        KnownFindings::Allow
+    } else {
+        KnownFindings::Fail
+    };
+    let summary = hunt(&args.options(), known, &mut uploader, &mut |_| {});
     let Err(error) = uploader.finish() else {
         return Ok(summary?.conclusion);
     };
@@ -171,7 +183,7 @@ fn hunt_and_upload(args: &Args) -> anyhow::Result<Conclusion> {
 /// Runs a hunt. The caller finishes the uploads. `on_findings` gets the new findings whenever their number changes.
 pub(super) fn hunt(
     options: &HuntOptions,
-    allow_known: bool,
+    known: KnownFindings,
     uploader: &mut Uploader,
     on_findings: &mut dyn FnMut(Vec<HuntFinding>),
 ) -> anyhow::Result<Summary> {
@@ -187,7 +199,7 @@ pub(super) fn hunt(
     errln!("gauntlet: {}", hunt.progress.begins());
     let mut log = Log::new();
     let mut reported = 0;
-    let result = hunt.run(|hunt| {
+    let mut result = hunt.run(|hunt| {
         let new = hunt.own().filter(|entry| entry.finding.known.is_none());
         let number = new.clone().count();
         if number != reported {
@@ -197,11 +209,14 @@ pub(super) fn hunt(
         log.now(&hunt.progress, hunt.own());
     });
     log.end();
-    hunt.upload_remaining();
 
     // Report the findings regardless of how the hunt ended.
     let finds = by_cause(hunt.own());
-    let exit = allowing_known(exit_of(&finds), allow_known);
+    if known == KnownFindings::Discard {
+        result = result.and(hunt.discard_known());
+    }
+    hunt.upload_remaining();
+    let exit = allowing_known(exit_of(&finds), known != KnownFindings::Fail);
     // A sweep can complete before the time is up.
     let is_complete = result.is_ok() && !hunt.has_given_up();
     if is_complete {
@@ -216,6 +231,7 @@ pub(super) fn hunt(
         conclusion.exit(),
         &options.out,
         options.stores.len(),
+        known,
     );
     let earlier = hunt.earlier().count();
     if earlier > 0 {

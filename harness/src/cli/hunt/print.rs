@@ -16,6 +16,8 @@ use runner::run::judging;
 use runner::run::progress::{log_interval, spinner};
 use runner::system::console::{errln, outln};
 
+use super::KnownFindings;
+
 /// The most new findings that a hunt describes at its end. `--list` has all findings.
 const DESCRIBED_MAX: usize = 2;
 
@@ -68,7 +70,13 @@ impl Log {
 }
 
 /// Prints the result of a hunt: its most severe new findings, and one line for the known bugs.
-pub(super) fn result(finds: &[HuntFinding], exit: Exit, out: &Path, stores: usize) {
+pub(super) fn result(
+    finds: &[HuntFinding],
+    exit: Exit,
+    out: &Path,
+    stores: usize,
+    policy: KnownFindings,
+) {
     let (new, known): (Vec<_>, Vec<_>) = finds.iter().partition(|finding| finding.known.is_none());
     match exit {
         _ if !new.is_empty() => outln!("✕ The hunt has {}.\n", count(new.len(), "new finding")),
@@ -95,7 +103,8 @@ pub(super) fn result(finds: &[HuntFinding], exit: Exit, out: &Path, stores: usiz
             .collect();
         outln!("{}", rows::list("Known bugs", &names));
     }
-    if !known.is_empty() || new.len() > DESCRIBED_MAX {
+    let has_kept_known = !known.is_empty() && policy != KnownFindings::Discard;
+    if has_kept_known || new.len() > DESCRIBED_MAX {
         let list = format!(
             "gauntlet hunt --list --out {}",
             quoted(&out.to_string_lossy())

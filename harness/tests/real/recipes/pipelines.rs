@@ -1,6 +1,7 @@
 //! The commands of the recipes for GitLab, Jenkins and Prow, and the files that those systems are told to collect.
 
 use scenarios::combination::{nemeses, workloads};
+use serde_json::json;
 
 use super::*;
 
@@ -50,7 +51,7 @@ fn jenkins_finds_the_files_that_it_collects() {
 
 #[test]
 #[ignore = "needs root, etcd and .ci/recipe-tools"]
-fn prow_runs_the_nightly_suite_and_its_hunt() {
+fn prow_runs_the_nightly_suite_and_publishes_no_requests_of_known_bugs() {
     let recipe = parse_yaml(&code_block(RECIPES, "yaml", "periodics"));
     let container = &recipe["periodics"][0]["spec"]["containers"][0];
     let words = list(&container["command"])
@@ -80,6 +81,18 @@ fn prow_runs_the_nightly_suite_and_its_hunt() {
     );
     fs::write(machine.path("workspace/Makefile"), makefile).unwrap();
     let artifacts = machine.path("artifacts");
+    // The hunt begins by replaying this finding, and so meets the known bug `negative-revision-in-txn`.
+    let earlier = artifacts.join("hunt/finds/old");
+    let read = json!({"requestRange": {"key": "YQ==", "revision": "-2"}});
+    let setup = json!({"members": 1, "clients": 1});
+    let txn = json!({"call": "KV/Txn", "request": {"success": [read]}});
+    fs::create_dir_all(&earlier).unwrap();
+    fs::write(earlier.join("requests.jsonl"), format!("{setup}\n{txn}\n")).unwrap();
+    fs::write(
+        earlier.join("find.json"),
+        crate::hunt::earlier_find().to_string(),
+    )
+    .unwrap();
     let mut command = machine.command(&machine.path("real/gauntlet"));
     let printed = succeed(command.args(words).env("ARTIFACTS", &artifacts));
     let junit = text(&artifacts.join("junit_gauntlet.xml"));
@@ -87,6 +100,16 @@ fn prow_runs_the_nightly_suite_and_its_hunt() {
         junit.contains("(9 s requested). Hunted for"),
         "{printed}{junit}"
     );
+    assert!(
+        printed.contains("Nothing new was found.\n  Known bugs"),
+        "{printed}"
+    );
+    let kept: Vec<_> = fs::read_dir(artifacts.join("hunt/finds"))
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+        .filter(|dir| !dir.join("shard.json").exists())
+        .collect();
+    assert_eq!(kept, [earlier]);
 }
 
 #[test]
