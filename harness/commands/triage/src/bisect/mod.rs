@@ -199,6 +199,7 @@ fn bisect(
     let mut result = BisectResult {
         scenario: name.to_owned(),
         found: None,
+        both_fail: search::both_fail(&releases, stored),
         releases: releases.into(),
         exit: Exit::NothingRan.code(),
     };

@@ -18,6 +18,9 @@ pub struct BisectResult {
     /// Where the behaviour changes. `None` if the oldest and the newest release behave alike, or one of them reached no
     /// verdict.
     pub(super) found: Option<Boundary>,
+    /// Whether the oldest and the newest release both fail.
+    #[serde(skip)]
+    pub(super) both_fail: bool,
     /// Every release that was tried, in the order of testing. The first two are the oldest and the newest of the range.
     pub releases: Vec<ReleaseRuns>,
     pub exit: u8,
@@ -172,6 +175,9 @@ impl BisectResult {
                     "? There is nothing to compare: {} reached no verdict.",
                     end.version
                 ),
+                None if self.both_fail => {
+                    "? Both releases fail. Pass an older --from, or a newer --to.".to_owned()
+                }
                 None => {
                     "? Both releases behave alike. A rare failure may need more --runs.".to_owned()
                 }

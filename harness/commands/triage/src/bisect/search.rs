@@ -58,8 +58,7 @@ impl FailureDiff {
     }
 
     pub(super) fn shown_by(&self, run: &Outcome) -> bool {
-        Evidence::of(&self.target, &Outcome::default(), run, Likeness::Variant)
-            == Evidence::Reproduced
+        reproduces(&self.target, run)
     }
 
     /// Whether the failure is this known bug on any release.
@@ -151,15 +150,28 @@ pub(super) fn count(releases: &[ReleaseRuns], diff: &FailureDiff) -> HitCount {
     count
 }
 
+/// Whether both ends of the range have the stored run's failure or, without a stored run, any violation.
+pub(super) fn both_fail(ends: &[ReleaseRuns; 2], stored: Option<&Target>) -> bool {
+    ends.iter().all(|end| match stored {
+        Some(target) => end.runs.iter().any(|run| reproduces(target, run)),
+        None => !end.violations().is_empty(),
+    })
+}
+
+fn reproduces(target: &Target, run: &Outcome) -> bool {
+    Evidence::of(target, &Outcome::default(), run, Likeness::Variant) == Evidence::Reproduced
+}
+
 /// Chooses whether to run the oldest or the newest release of the range next. They alternate until one has a failure
-/// that the other lacks; then only the other runs, to confirm that. Returns `None` once the difference is certain, one
-/// of them cannot be tested, or the chosen one has had `most` runs.
+/// that the other lacks; then only the other runs, to confirm that. Returns `None` once the difference is certain, both
+/// have the stored failure, one of them cannot be tested, or the chosen one has had `most` runs.
 pub(super) fn next_end(
     ends: &[ReleaseRuns; 2],
     stored: Option<&Target>,
     most: u64,
 ) -> Option<usize> {
     let next = match FailureDiff::between(ends, stored) {
+        None if stored.is_some() && both_fail(ends, stored) => return None,
         None => usize::from(ends[0].runs.len() > ends[1].runs.len()),
         Some(diff) => {
             let without = usize::from(diff.fixed);
@@ -334,6 +346,22 @@ mod tests {
             FailureDiff::between(&ends([other, run(&[])]), Some(&target)),
             None
         );
+    }
+
+    #[test]
+    fn the_search_stops_once_both_ends_have_the_stored_failure() {
+        let target = Target::new(&run(&["lost"]).shown, Vec::new());
+        let mut other = run(&["unique"]);
+        other.shown[0].guarantee = Some(Guarantee::Watch);
+        let mut ends = [other, run(&["lost"])].map(|run| ReleaseRuns {
+            runs: vec![run],
+            ..ReleaseRuns::new(&Version::new(3, 5, 0))
+        });
+        assert!(!both_fail(&ends, Some(&target)));
+        assert_eq!(next_end(&ends, Some(&target), 20), Some(0));
+        ends[0].add(run(&["lost"]));
+        assert!(both_fail(&ends, Some(&target)));
+        assert_eq!(next_end(&ends, Some(&target), 20), None);
     }
 
     #[test]
