@@ -77,7 +77,7 @@ fn a_cell_that_was_not_started_is_empty() {
         text.contains("Not started  power-loss") && !text.contains("kipped"),
         "{text}"
     );
-    assert!(html(&suite).contains("was not started\"></span>"));
+    assert!(html(&suite).contains("has no finished run\"></span>"));
 }
 
 #[test]

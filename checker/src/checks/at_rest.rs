@@ -436,7 +436,7 @@ pub(super) fn describe(kv: Option<&KeyValue>) -> String {
     let lease = if kv.lease == 0 {
         String::new()
     } else {
-        format!(", lease {}", kv.lease)
+        format!(", lease {:x}", kv.lease)
     };
     format!(
         "value {} (mod revision {}, created at {}, version {}{lease})",

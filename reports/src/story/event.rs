@@ -326,7 +326,7 @@ fn circumstance(spans: &[&FaultSpan<'_>], at: u64) -> Option<String> {
     };
     let activity = recent().filter(|span| span.from <= at).find_map(|span| {
         match (span.action, span.until >= at) {
-            ("compact", _) => Some("just after a compaction began"),
+            ("compact", _) => Some("just after a compaction was requested"),
             ("pause", true) => Some("while it was paused"),
             ("cut", true) => Some("while it was cut off"),
             _ => None,

@@ -128,7 +128,7 @@ impl<'a> Grid<'a> {
                     }
                 }
                 @for line in self.describe_skipped() { p.small { "Skipped: " (line) "." } }
-                @if self.cells().any(|cell| cell.runs.is_empty()) { p.small { "The empty cells were not started." } }
+                @if self.cells().any(|cell| cell.runs.is_empty()) { p.small { "The empty cells have no finished run." } }
                 @if let Some(unreached) = self.describe_unreached() { p.note { (unreached) } }
             }
         }

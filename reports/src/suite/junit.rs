@@ -66,7 +66,7 @@ fn case(suite: &Suite, cell: &Cell, class: &str) -> Markup {
     let run = cell.deciding();
     let message = match run {
         Some(run) => describe(run).0,
-        None if cell.runs.is_empty() => "it was not started",
+        None if cell.runs.is_empty() => "it has no finished run",
         None => "the expected bugs reproduced in separate runs",
     };
     let violated = run.map(Run::violated).unwrap_or_default();

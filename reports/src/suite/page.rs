@@ -232,7 +232,7 @@ pub(super) fn mark(cell: &Cell, store: &str, mark: &str) -> Markup {
     let often = cell.how_often();
     let mut label = format!("{} on {store} {}{often}", cell.scenario, outcome.words());
     if cell.runs.is_empty() {
-        label = format!("{} on {store} was not started", cell.scenario);
+        label = format!("{} on {store} has no finished run", cell.scenario);
     } else if let Some(reason) = cell.skip_reason() {
         label += &format!(": {reason}");
     } else if outcome == Outcome::Known {

@@ -128,7 +128,9 @@ pub(super) fn not_covered(suite: &Suite) -> Vec<String> {
         .iter()
         .filter(|cell| cell.outcome == Outcome::NotRun)
         .map(|cell| {
-            let reason = cell.deciding().map_or("not started", |run| &run.summary);
+            let reason = cell
+                .deciding()
+                .map_or("no finished run", |run| &run.summary);
             (cell.scenario.as_str(), reason)
         });
     summarize_gaps(skipped, unchecked_parts(suite))

@@ -157,7 +157,7 @@ impl Explainer<'_, '_> {
         let (revision, key) = (shown.kv.mod_revision, &shown.kv.key);
         let named = |lease: i64| match lease {
             0 => "no lease".to_owned(),
-            lease => format!("lease {lease}"),
+            lease => format!("lease {lease:x}"),
         };
         let (with, observed) = (named(put), named(shown.kv.lease));
         let title = format!(

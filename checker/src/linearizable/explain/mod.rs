@@ -139,8 +139,8 @@ fn what(request: &Request) -> String {
             )
         }
         Request::Compact { revision, .. } => format!("compaction to revision {revision}"),
-        Request::LeaseGrant { id, .. } => format!("grant of lease {id}"),
-        Request::LeaseRevoke { id } => format!("revocation of lease {id}"),
+        Request::LeaseGrant { id, .. } => format!("grant of lease {id:x}"),
+        Request::LeaseRevoke { id } => format!("revocation of lease {id:x}"),
         other => other.kind().to_owned(),
     }
 }

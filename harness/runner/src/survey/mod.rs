@@ -207,7 +207,7 @@ impl<'a> Survey<'a> {
         if let (Some(before), Some(after)) = (before, self.scrape().await) {
             observed.push(self.observation("in its metrics after the requests", after.values()));
             observed.push(self.observation(
-                "as the increase during the requests",
+                "as the increase during the requests (absent if there is none)",
                 after.increases(&before),
             ));
         }
