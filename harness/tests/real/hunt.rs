@@ -61,6 +61,21 @@ pub(crate) fn earlier_find() -> Value {
     json!({"name": "old", "sign": sign, "title": "", "explanation": [], "ends_again": false, "times": 1, "tried": []})
 }
 
+/// Stores a finding in `dir` whose replay reproduces #22209, a known bug of etcd 3.7.
+pub(crate) fn store_known_finding(dir: &Path) {
+    let lines = [
+        json!({"members": 1, "clients": 1}),
+        json!({"call": "KV/Put", "request": {"key": "Yg=="}}),
+        json!({"call": "Lease/LeaseGrant", "request": {"ID": "9", "TTL": "300"}}),
+        json!({"call": "KV/Put", "request": {"key": "Yw==", "lease": "9"}}),
+        json!({"call": "KV/Range", "request": {"key": "Yw==", "keysOnly": true}}),
+    ];
+    let requests = lines.map(|line| format!("{line}\n")).concat();
+    std::fs::create_dir_all(dir).unwrap();
+    std::fs::write(dir.join("requests.jsonl"), requests).unwrap();
+    std::fs::write(dir.join("find.json"), earlier_find().to_string()).unwrap();
+}
+
 /// Runs script `number` of a finding's README against this release, and returns its output.
 fn script_prints(gauntlet: &Gauntlet, find: &Path, number: usize, version: &str) -> String {
     let page = text(&find.join("README.md"));
@@ -149,15 +164,7 @@ fn a_hunt_that_is_stopped_early_is_inconclusive() {
 #[ignore = "needs etcd releases"]
 fn known_bugs_are_allowed_and_shrunk_only_on_request() {
     let gauntlet = Gauntlet::new();
-    let lines = [
-        json!({"members": 1, "clients": 1}),
-        json!({"call": "KV/Put", "request": {"key": "Yg=="}}),
-        json!({"call": "Lease/LeaseGrant", "request": {"ID": "9", "TTL": "300"}}),
-        json!({"call": "KV/Put", "request": {"key": "Yw==", "lease": "9"}}),
-        json!({"call": "KV/Range", "request": {"key": "Yw==", "keysOnly": true}}),
-    ];
-    write(&gauntlet, "hunt/finds/old/requests.jsonl", &lines);
-    write(&gauntlet, "hunt/finds/old/find.json", &[earlier_find()]);
+    store_known_finding(&gauntlet.out.path().join("hunt/finds/old"));
     let hunt = "hunt --store etcd@3.7.4 --for 1s --jobs 1 --by requests --seed 1";
     for (flag, exit) in [("", 5), (" --allow-known", 0)] {
         let (code, printed) = call(&gauntlet, &format!("{hunt}{flag}"));

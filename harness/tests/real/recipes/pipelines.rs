@@ -1,7 +1,6 @@
 //! The commands of the recipes for GitLab, Jenkins and Prow, and the files that those systems are told to collect.
 
 use scenarios::combination::{nemeses, workloads};
-use serde_json::json;
 
 use super::*;
 
@@ -81,18 +80,9 @@ fn prow_runs_the_nightly_suite_and_publishes_no_requests_of_known_bugs() {
     );
     fs::write(machine.path("workspace/Makefile"), makefile).unwrap();
     let artifacts = machine.path("artifacts");
-    // The hunt begins by replaying this finding, and so meets the known bug `negative-revision-in-txn`.
+    // The hunt begins by replaying this finding, so it is certain to meet a known bug.
     let earlier = artifacts.join("hunt/finds/old");
-    let read = json!({"requestRange": {"key": "YQ==", "revision": "-2"}});
-    let setup = json!({"members": 1, "clients": 1});
-    let txn = json!({"call": "KV/Txn", "request": {"success": [read]}});
-    fs::create_dir_all(&earlier).unwrap();
-    fs::write(earlier.join("requests.jsonl"), format!("{setup}\n{txn}\n")).unwrap();
-    fs::write(
-        earlier.join("find.json"),
-        crate::hunt::earlier_find().to_string(),
-    )
-    .unwrap();
+    crate::hunt::store_known_finding(&earlier);
     let mut command = machine.command(&machine.path("real/gauntlet"));
     let printed = succeed(command.args(words).env("ARTIFACTS", &artifacts));
     let junit = text(&artifacts.join("junit_gauntlet.xml"));
