@@ -104,6 +104,55 @@ fn a_wal_without_entries_fails_the_job_after_a_snapshot() {
     assert!(!printed.contains("older-snapshot-last"), "{printed}");
 }
 
+/// Writes a scenario in which a member with several WAL files reopens them for a downgrade. `arms` precede the downgrade.
+fn write_downgrade(gauntlet: &Gauntlet, arms: &str) {
+    let fields = format!(
+        "step = [
+          {{ do = 'wait_cluster_version' }},
+          {{ do = 'puts', count = 500, prefix = 'fill/' }},
+          {arms}
+          {{ do = 'downgrade_cancel' }},
+        ]
+        cluster = {{ members = 1, shrink = true, snapshot_count = 100000, flags = ['--max-wals=1'] }}
+        traffic = {{ profile = 'writes', clients = 1, rate = 20, time = '200 ms' }}"
+    );
+    write_scenario(gauntlet, &fields);
+}
+
+#[test]
+#[ignore = "needs etcd 3.7.5 and ptrace"]
+fn a_purge_while_the_wal_is_reopened_is_a_known_bug() {
+    for (function, error) in [
+        ("wal.Open", "wal: file not found"),
+        ("wal.openWALFiles", "TryLockFile failed"),
+    ] {
+        let gauntlet = Gauntlet::new();
+        // A downgrade also saves a snapshot, after which the member would not need the older files.
+        let arms = format!(
+            "{{ do = 'arm', target = 'm1', fault = 'saving', symbol = 'storage.(*storage).SaveSnap', act = 'hold', for = '30 s' }},
+            {{ do = 'arm', target = 'm1', fault = 'reopening', symbol = '{function}', called_from = '(*WAL).Reopen', act = 'hold', for = '2 s' }},"
+        );
+        write_downgrade(&gauntlet, &arms);
+        let output = gauntlet.call(&["run", "mine.toml", "--store", "etcd@3.7.5"]);
+        let printed = String::from_utf8_lossy(&output.stdout);
+        assert_eq!(output.status.code(), Some(5), "{printed}");
+        assert!(printed.contains("wal-purged-in-downgrade"), "{printed}");
+        let log = text(&gauntlet.out.path().join("runs/latest/members/m1/log"));
+        assert!(log.contains(error), "{printed}");
+    }
+}
+
+#[test]
+#[ignore = "needs etcd 3.7.5 and ptrace"]
+fn a_wal_that_keeps_its_locks_fails_the_job_in_a_downgrade() {
+    let gauntlet = Gauntlet::new();
+    write_build_without(&gauntlet, "wal.(*WAL).Close");
+    write_downgrade(&gauntlet, "");
+    let (code, printed) = job(&gauntlet, &["mine.toml"]);
+    assert_eq!(code, 1, "{printed}");
+    assert!(printed.contains("MinimalEtcdVersion"), "{printed}");
+}
+
 /// Runs a job on a build that logs a listed bug's fatal line at its first `failures` starts. Also returns the number of runs.
 fn job_with_listed_failure(rarity: &str, failures: usize) -> (Gauntlet, i32, String, usize) {
     let gauntlet = Gauntlet::new();
