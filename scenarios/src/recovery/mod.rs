@@ -231,7 +231,8 @@ weights.compact = 0
         for part in parts {
             let flag = match part {
                 Part::Flag(flag) => Some(*flag),
-                Part::SmallerSizes => Some("--max-wals=1"),
+                // Frequent purges would provoke the known bug `wal-purged-in-downgrade`.
+                Part::SmallerSizes if !has(Part::Downgrade) => Some("--max-wals=1"),
                 Part::State(name) => find_state(name).and_then(|state| state.flag),
                 _ => None,
             };
