@@ -1,5 +1,5 @@
 # gauntlet in a container, for pipelines: docs/ci.md. `docker build -f Containerfile -t gauntlet .`
-FROM docker.io/library/rust:1-slim-trixie AS build
+FROM docker.io/library/rust:1.100-slim-trixie AS build
 RUN apt-get update && apt-get install -y --no-install-recommends gcc libc6-dev binutils python3-venv
 COPY . /source
 RUN /source/.ci/package /opt/gauntlet

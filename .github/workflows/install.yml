@@ -11,6 +11,8 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - run: .ci/package dist/gauntlet
+      - uses: actions/setup-python@v6
+        with: {python-version-file: .python-version}
       - uses: mamba-org/setup-micromamba@v3
       # sudo-rs ignores --preserve-env unless it names the variables.
       - run: |

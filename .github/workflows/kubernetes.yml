@@ -23,7 +23,7 @@ jobs:
           PATH=$PATH:$(micromamba run -n kubernetes printenv CONDA_PREFIX)/bin
           target/debug/gauntlet test ${{ matrix.scenario }} --after 15s --store etcd@3.7.5 -- docs/kubernetes/apiservers.sh 60
       - if: failure()
-        uses: actions/upload-artifact@v5
+        uses: actions/upload-artifact@v6
         with:
           name: report-${{ strategy.job-index }}
           path: runs/latest/report.html

@@ -7,7 +7,8 @@ jobs:
     runs-on: ubuntu-latest
     steps:
       - uses: actions/checkout@v5
-      - run: cargo test --workspace --locked
+      - run: rustup toolchain install 1.100 --profile minimal
+      - run: cargo +1.100 test --workspace --locked
 
   tier-1-arm64:
     runs-on: ubuntu-24.04-arm
@@ -21,22 +22,21 @@ jobs:
       - uses: actions/checkout@v5
         with: {fetch-depth: 0}
       # Both are pinned, because each version of the tool reads only some versions of rustdoc's output.
-      - run: rustup toolchain install 1.95.0 --profile minimal && rustup default 1.95.0
+      - run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
       - run: cargo install --locked cargo-semver-checks@0.51.0
       - run: .ci/semver
-
-  oldest-rust:
-    runs-on: ubuntu-latest
-    steps:
-      - uses: actions/checkout@v5
-      - run: rustup toolchain install 1.90.0 --profile minimal
-      - run: cargo +1.90.0 build --locked
 
   tier-2:
     runs-on: ubuntu-latest
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v5
+      - uses: actions/setup-go@v6
+        with: {go-version: "1.27", cache: false}
+      - uses: actions/setup-node@v6
+        with: {node-version: 26}
+      - uses: actions/setup-python@v6
+        with: {python-version-file: .python-version}
       - uses: mamba-org/setup-micromamba@v3
       # sudo-rs ignores --preserve-env unless it names the variables.
       - run: sudo --preserve-env="$(compgen -e | paste -sd,)" env "PATH=$PATH" "HOME=$HOME" .ci/run

@@ -29,7 +29,7 @@ const LAYERS = {
 /** @returns {Record<string, Layer>} */
 const emptyLayers = () => Object.fromEntries(Object.entries(LAYERS).map(([name, style]) => [name, { style, thick: [], thin: [], watches: [], labelled: [] }]));
 
-/** @returns {(row: Row) => keyof LAYERS} */
+/** @returns {(row: Row) => keyof typeof LAYERS} */
 function layerChooser() {
   const { finding, selected } = state, wrong = wrongRowsOf(finding), proving = new Set(findRows(finding?.extra?.cites ?? []));
   const isFocused = selected === finding && proving.size > 0, violatedPart = wrong[0]?.extra?.placement?.part ?? -1;

@@ -62,7 +62,13 @@ impl Installation {
         }
         stdout_of(
             Command::new("cc")
-                .args(["-shared", "-fPIC", "tests/real/pairs/sync.c", "-o"])
+                .args([
+                    "-std=c23",
+                    "-shared",
+                    "-fPIC",
+                    "tests/real/pairs/sync.c",
+                    "-o",
+                ])
                 .arg(installation.sync_library())
                 .current_dir(env!("CARGO_MANIFEST_DIR")),
         );

@@ -11,7 +11,7 @@
 
 static _Atomic int unsynced_fd = -1;
 
-static int is_wal(int fd) {
+static bool is_wal(int fd) {
     char link[32];
     char path[PATH_MAX] = "";
     snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
