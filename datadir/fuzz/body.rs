@@ -117,7 +117,7 @@ fn put(revision: i64) -> PutRequest {
 
 /// Each four bytes of input change one byte, mostly near the start of a page, where its structure is.
 fn edit(bytes: &mut Vec<u8>, input: &[u8]) {
-    for edit in input.chunks_exact(4).take(16) {
+    for edit in input.as_chunks::<4>().0.iter().take(16) {
         let within = usize::from(edit[1]) * if edit[2] & 3 == 0 { 16 } else { 1 }
             + usize::from(edit[2] >> 4);
         let offset = (usize::from(edit[0]) * 4096 + within) % bytes.len().max(1);

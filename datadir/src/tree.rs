@@ -256,7 +256,7 @@ impl TreeChecker<'_> {
             LONG_FREELIST => (1, u64_at(&page, HEADER)),
             count => (0, count.into()),
         };
-        let elements = page[HEADER..].chunks_exact(8).skip(skipped);
+        let elements = page[HEADER..].as_chunks::<8>().0.iter().skip(skipped);
         if u16_at(&page, 8) != FREELIST || count > elements.len() as u64 {
             return Err(self.content_defect(id, format!("the freelist page {id} is malformed")));
         }

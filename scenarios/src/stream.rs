@@ -26,11 +26,11 @@ impl Stream {
     /// Creates the random number stream with this name, derived from the plan's seed.
     pub fn new(seed: u64, name: &str) -> Self {
         let mut key = [0; 32];
-        for (i, word) in key.chunks_exact_mut(8).enumerate() {
+        for (i, word) in key.as_chunks_mut().0.iter_mut().enumerate() {
             let salt = GOLDEN.wrapping_mul(i as u64 + 1);
             let hash = fnv1a(&[name.as_bytes(), &[i as u8]].concat());
             let mixed = mix(mix(seed.wrapping_add(salt)) ^ hash);
-            word.copy_from_slice(&mixed.to_le_bytes());
+            *word = mixed.to_le_bytes();
         }
         Self(ChaCha20Rng::from_seed(key))
     }

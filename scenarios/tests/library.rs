@@ -85,7 +85,7 @@ fn random_kills_restarts_the_members_that_it_killed() {
     for plan in plans("random-kills") {
         let rounds = plan.steps.len() / 2;
         assert!((2..=4).contains(&rounds));
-        for round in plan.steps.chunks_exact(2) {
+        for round in plan.steps.as_chunks::<2>().0 {
             let (
                 Action::Kill { target: killed },
                 Action::Restart {

@@ -6,13 +6,13 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use fuser::{
-    BsdFileFlags, Errno, FileAttr, FileHandle, Filesystem, FopenFlags, Generation, INodeNo,
-    KernelConfig, LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
-    ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow,
-    WriteFlags,
+    Errno, FallocateFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation,
+    INodeNo, KernelConfig, LockOwner, Mode, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate,
+    ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request,
+    SecurityContext, SetAttr, WriteFlags,
 };
 use nix::sys::statvfs::fstatvfs;
 
@@ -89,24 +89,24 @@ impl Filesystem for FuseAdapter {
         &self,
         _: &Request,
         ino: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        atime: Option<TimeOrNow>,
-        mtime: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        changes: SetAttr,
         _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
+        _: bool,
         reply: ReplyAttr,
     ) {
+        let SetAttr {
+            mode,
+            uid,
+            gid,
+            size,
+            atime,
+            mtime,
+            ..
+        } = changes;
         let ino = ino.0;
         let rest = move |shared: &DiskState| {
             if let Some(mode) = mode {
-                shared.volume.set_mode(ino, mode)?;
+                shared.volume.set_mode(ino, mode.bits().into())?;
             }
             if uid.is_some() || gid.is_some() {
                 shared.chown(ino, uid, gid)?;
@@ -139,22 +139,24 @@ impl Filesystem for FuseAdapter {
 
     fn mknod(
         &self,
-        request: &Request,
+        _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
+        kind: FileType,
+        mode: Mode,
+        _: Mode,
         _: u32,
-        _: u32,
+        owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        if mode & libc::S_IFMT != libc::S_IFREG {
+        if kind != FileType::RegularFile {
             return reply.error(Errno::EPERM);
         }
-        let (uid, gid) = (request.uid(), request.gid());
         let act = move |shared: &DiskState, name: &OsStr| {
-            let inode = shared.volume.create(parent.0, name, mode)?;
+            let inode = shared.volume.create(parent.0, name, mode.bits().into())?;
             shared.volume.release(&inode);
-            shared.set_creator(inode.ino, uid, gid)?;
+            shared.set_creator(inode.ino, owner.uid, owner.gid)?;
             shared.entry(inode.ino)
         };
         self.change_name(parent, name, act, send_entry(reply));
@@ -162,17 +164,18 @@ impl Filesystem for FuseAdapter {
 
     fn mkdir(
         &self,
-        request: &Request,
+        _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
+        mode: Mode,
+        _: Mode,
+        owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        let (uid, gid) = (request.uid(), request.gid());
         let act = move |shared: &DiskState, name: &OsStr| {
-            let ino = shared.volume.mkdir(parent.0, name, mode)?;
-            shared.set_creator(ino, uid, gid)?;
+            let ino = shared.volume.mkdir(parent.0, name, mode.bits().into())?;
+            shared.set_creator(ino, owner.uid, owner.gid)?;
             shared.entry(ino)
         };
         self.change_name(parent, name, act, send_entry(reply));
@@ -184,6 +187,8 @@ impl Filesystem for FuseAdapter {
         parent: INodeNo,
         name: &OsStr,
         target: &Path,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let target = target.to_owned();
@@ -212,6 +217,7 @@ impl Filesystem for FuseAdapter {
         new_parent: INodeNo,
         new_name: &OsStr,
         flags: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         let known = RenameFlags::RENAME_NOREPLACE | RenameFlags::RENAME_EXCHANGE;
@@ -238,7 +244,7 @@ impl Filesystem for FuseAdapter {
         self.change_name(parent, name, act, send_entry(reply));
     }
 
-    fn open(&self, _: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, ino: INodeNo, flags: OpenFlags, _: bool, reply: ReplyOpen) {
         match self.0.volume.open_file(ino.0) {
             Ok(inode) => {
                 let synced = flags.0 & libc::O_DSYNC != 0;
@@ -251,20 +257,22 @@ impl Filesystem for FuseAdapter {
 
     fn create(
         &self,
-        request: &Request,
+        _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
-        flags: i32,
+        mode: Mode,
+        _: Mode,
+        flags: OpenFlags,
+        _: bool,
+        owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
-        let (uid, gid) = (request.uid(), request.gid());
         let act = move |shared: &DiskState, name: &OsStr| {
-            let inode = shared.volume.create(parent.0, name, mode)?;
-            shared.set_creator(inode.ino, uid, gid)?;
+            let inode = shared.volume.create(parent.0, name, mode.bits().into())?;
+            shared.set_creator(inode.ino, owner.uid, owner.gid)?;
             let attr = shared.entry(inode.ino)?;
-            let synced = flags & libc::O_DSYNC != 0;
+            let synced = flags.0 & libc::O_DSYNC != 0;
             Ok((attr, shared.register_handle(Handle::File { inode, synced })))
         };
         let reply = move |done: io::Result<(FileAttr, u64)>| match done {
@@ -345,13 +353,17 @@ impl Filesystem for FuseAdapter {
         handle: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
         let act = move |shared: &DiskState, faults: &InjectedFaults| {
             let (inode, _) = shared.file(handle.0)?;
             let range = offset..offset + length;
-            let allocate = |quota| shared.volume.allocate(&inode, mode, range.clone(), quota);
+            let allocate = |quota| {
+                shared
+                    .volume
+                    .allocate(&inode, mode.bits(), range.clone(), quota)
+            };
             shared.rules.write_within(faults, allocate)
         };
         self.0

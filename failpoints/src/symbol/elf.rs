@@ -150,9 +150,10 @@ impl ElfImage {
             word.copy_from_slice(&entry[at..at + 8]);
             u64::from_le_bytes(word)
         };
-        let entries = table.unwrap_or_default().chunks_exact(RELA_SIZE);
+        let (entries, _) = table.unwrap_or_default().as_chunks::<RELA_SIZE>();
         entries
-            .filter(|entry| word(entry, 8) & 0xffff_ffff == u64::from(R_X86_64_RELATIVE.0))
+            .iter()
+            .filter(|&entry| word(entry, 8) & 0xffff_ffff == u64::from(R_X86_64_RELATIVE.0))
             .map(|entry| (word(entry, 0), word(entry, 16)))
             .collect()
     }
@@ -212,10 +213,12 @@ impl ElfImage {
         let segments: Vec<_> = self.segments().collect();
         segments.into_iter().rev().flat_map(|(vaddr, bytes)| {
             let skip = (vaddr.wrapping_neg() % 8) as usize;
-            let words = bytes.get(skip..).unwrap_or_default().chunks_exact(8);
-            words.enumerate().map(move |(index, bytes)| {
-                let value = word(bytes, 0).unwrap_or_default();
-                (vaddr + (skip + 8 * index) as u64, value)
+            let (words, _) = bytes.get(skip..).unwrap_or_default().as_chunks();
+            words.iter().enumerate().map(move |(index, bytes)| {
+                (
+                    vaddr + (skip + 8 * index) as u64,
+                    u64::from_le_bytes(*bytes),
+                )
             })
         })
     }

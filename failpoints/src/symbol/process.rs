@@ -51,9 +51,10 @@ pub(super) fn bias(
     let deadline = Instant::now() + EXEC_LIMIT;
     let entry = loop {
         let auxv = fs::read(format!("/proc/{pid}/auxv")).map_err(process)?;
-        let mut pairs = auxv.chunks_exact(16);
+        let (pairs, _) = auxv.as_chunks::<16>();
         let entry = pairs
-            .find(|pair| word(pair, 0) == Some(AT_ENTRY))
+            .iter()
+            .find(|&pair| word(pair, 0) == Some(AT_ENTRY))
             .and_then(|pair| word(pair, 8));
         // During exec, `/proc/<pid>/exe` changes before the file is mapped, and the vector is filled in afterwards.
         if entry.is_some() || Instant::now() >= deadline {

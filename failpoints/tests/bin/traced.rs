@@ -159,7 +159,7 @@ impl Subject {
                 for _ in 0..number(threads) {
                     let (calls, wrong) = (Arc::clone(&self.calls), Arc::clone(&self.wrong));
                     thread::spawn(move || {
-                        for x in 0_u64.. {
+                        for x in 0..u64::MAX {
                             if busy(x) != x + 11 {
                                 wrong.fetch_add(1, Ordering::Relaxed);
                             }

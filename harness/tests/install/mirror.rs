@@ -60,7 +60,10 @@ fn tls_mirror(name: &str, is_ca: rcgen::IsCa) -> (String, String) {
     params.is_ca = is_ca;
     let certificate = params.self_signed(&key).unwrap();
     let key = rustls::pki_types::PrivateKeyDer::Pkcs8(key.serialize_der().into());
-    let config = rustls::ServerConfig::builder().with_no_client_auth();
+    let config = rustls::ServerConfig::builder_with_provider(install::http::crypto_provider())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth();
     let config = config.with_single_cert(vec![certificate.der().clone()], key);
     let config = std::sync::Arc::new(config.unwrap());
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

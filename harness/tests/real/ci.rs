@@ -232,7 +232,10 @@ fn an_upload_trusts_the_certificates_of_the_machine() {
     let trusted = gauntlet.out.path().join("trusted.pem");
     std::fs::write(&trusted, identity.cert.pem()).unwrap();
     let key = PrivateKeyDer::Pkcs8(identity.signing_key.serialize_der().into());
-    let config = rustls::ServerConfig::builder().with_no_client_auth();
+    let config = rustls::ServerConfig::builder_with_provider(install::http::crypto_provider())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth();
     let config = config.with_single_cert(vec![identity.cert.der().clone()], key);
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("https://{}/all.tar.gz", listener.local_addr().unwrap());

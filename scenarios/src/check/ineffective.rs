@@ -233,7 +233,7 @@ impl<'p> Simulation<'p> {
         let (change, sure): (Change, bool) = match action {
             Action::MemberPromote { .. } => (|fact| fact.learner = Some(false), true),
             Action::MemberAdd { name, learner } => {
-                let learner = Some(*learner).filter(|_| !background);
+                let learner = (!background).then_some(*learner);
                 let fact = MemberState { learner, ..UP };
                 self.facts.insert(MemberRef::Member(name.clone()), fact);
                 return;

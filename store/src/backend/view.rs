@@ -1,6 +1,6 @@
 use std::sync::{Arc, RwLockReadGuard, RwLockWriteGuard};
 
-use redb::{Database, ReadableDatabase as _};
+use redb::{Database, ReadableDatabase as _, ReadableTable as _};
 
 use super::pending::Pending;
 use super::{BackendState, Bucket, Pair};

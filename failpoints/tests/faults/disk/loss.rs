@@ -210,8 +210,10 @@ async fn healing_makes_everything_durable_and_leaves_plain_files() {
     assert!(lost.unsynced.is_empty());
     assert_eq!(bench.names(), ["b"]);
     fs::write(bench.at("c"), "c").unwrap();
+    let open = File::open(bench.at("c")).unwrap();
     let (disk, dir) = (bench.disk, bench.dir);
     disk.unmount().await.unwrap();
+    assert_eq!(std::io::read_to_string(open).unwrap(), "c");
     assert_eq!(names(&dir.path().join("data")), ["b", "c"]);
     assert_eq!(
         names(&bench.at),

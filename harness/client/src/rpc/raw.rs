@@ -78,7 +78,7 @@ impl Session {
     ) -> Result<Vec<Vec<u8>>, Status> {
         let (messages, open) = held_open(vec![message]);
         // A unary call starts only after the client has closed its side of the stream.
-        let _open = Some(open).filter(|_| matches!(until, Until::First));
+        let _open = matches!(until, Until::First).then_some(open);
         let mut stream = self.stream(path, messages).await?;
         let mut responses = Vec::new();
         loop {

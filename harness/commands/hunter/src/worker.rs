@@ -177,7 +177,7 @@ pub(crate) fn requests(
     let runner = &runners[at];
     let other = &runners[(at + 1) % runners.len()];
     let spec = other.subject.pin.spec.as_str();
-    let second = Some(spec).filter(|_| runners.len() > 1 && stream.below(2) == 0);
+    let second = (runners.len() > 1 && stream.below(2) == 0).then_some(spec);
     let stores = std::iter::once(runner).chain(second.map(|_| other));
     let support = Support::of(stores.map(|runner| &runner.subject.without));
     let lacks = |feature| support.lacks(feature);

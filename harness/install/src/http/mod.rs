@@ -5,12 +5,14 @@ mod url;
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
+use rustls::crypto::{CryptoProvider, ring};
 use ureq::config::ConfigBuilder;
 use ureq::http::{Response, request};
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 use ureq::typestate::AgentScope;
-use ureq::{AsSendBody, Body};
+use ureq::{Agent, AsSendBody, Body};
 
 pub use self::url::Url;
 pub(crate) use self::url::without_credentials;
@@ -30,18 +32,33 @@ pub fn send(
         }
         _ => RootCerts::PlatformVerifier,
     };
+    let tls = TlsConfig::builder()
+        .unversioned_rustls_crypto_provider(crypto_provider())
+        .root_certs(roots);
     let config = config
+        .proxy(proxy::for_url(url)?)
         .max_redirects(0)
         .http_status_as_error(false)
-        .tls_config(TlsConfig::builder().root_certs(roots).build());
+        .tls_config(tls.build());
     if let Some(authorization) = &url.authorization {
         request = request.header("authorization", authorization);
     }
-    let (agent, request) = proxy::route(config, request, url)?;
-    agent.run(request.body(body)?).map_err(|error| match error {
-        ureq::Error::BadUri(_) => ureq::Error::BadUri("the URL is invalid".into()),
-        error => error,
-    })
+    let request = request.uri(url.text()).body(body)?;
+    Agent::from(config.build())
+        .run(request)
+        .map_err(|error| match error {
+            ureq::Error::BadUri(_) => ureq::Error::BadUri("the URL is invalid".into()),
+            error => error,
+        })
+}
+
+#[doc(hidden)]
+#[expect(
+    deprecated,
+    reason = "`ring` has no post-quantum key exchange, but builds much faster than aws-lc"
+)]
+pub fn crypto_provider() -> Arc<CryptoProvider> {
+    Arc::new(ring::default_provider())
 }
 
 /// The certificates in `bundle` and those of the machine. Debian's curl trusts both as well.

@@ -1,60 +1,20 @@
-//! Routes a request through the proxy that the environment names, with the rules of curl(1), ENVIRONMENT.
-
-use std::io::Write as _;
+//! Chooses the proxy that the environment names, with the rules of curl(1), ENVIRONMENT.
 
 use hyper_util::client::proxy::matcher::Matcher;
-use ureq::config::ConfigBuilder;
-use ureq::http::{Uri, request};
-use ureq::typestate::AgentScope;
-use ureq::unversioned::resolver::DefaultResolver;
-use ureq::unversioned::transport::{
-    Buffers, ConnectionDetails, Connector, DefaultConnector, NextTimeout, Transport,
-};
-use ureq::{Agent, Error, Proxy, ProxyProtocol};
+use ureq::http::Uri;
+use ureq::{Error, Proxy, ProxyProtocol};
 
 use super::Url;
 use super::url::encode_credentials;
 
-/// Addresses a request, and returns it with the agent that must send it.
-pub(super) fn route(
-    config: ConfigBuilder<AgentScope>,
-    request: request::Builder,
-    url: &Url,
-) -> Result<(Agent, request::Builder), Error> {
-    match choose(url, |name| std::env::var(name).ok())? {
-        // ureq would ask for a tunnel, which most proxies allow only to port 443.
-        Some(proxy)
-            if url.scheme == "http"
-                && matches!(proxy.protocol(), ProxyProtocol::Http | ProxyProtocol::Https) =>
-        {
-            let proxy = Url::parse(&proxy.uri().to_string()).map_err(|_| Error::InvalidProxyUrl)?;
-            let mut request = request
-                .uri(format!(
-                    "{}://{}{}{}",
-                    proxy.scheme, proxy.authority, url.path, url.query
-                ))
-                .header("host", &url.authority);
-            if let Some(authorization) = proxy.authorization {
-                request = request.header("proxy-authorization", authorization);
-            }
-            let origin = format!("http://{}", url.authority);
-            let connector = DefaultConnector::new().chain(ForwardingConnector { origin });
-            Ok((
-                Agent::with_parts(
-                    config.proxy(None).build(),
-                    connector,
-                    DefaultResolver::default(),
-                ),
-                request,
-            ))
-        }
-        proxy => Ok((config.proxy(proxy).build().into(), request.uri(url.text()))),
-    }
+/// The proxy that applies to a URL.
+pub(super) fn for_url(url: &Url) -> Result<Option<Proxy>, Error> {
+    choose(url, |name| std::env::var(name).ok())
 }
 
 /// The host and port of the proxy that applies to a URL.
 pub(super) fn address_for(url: &Url) -> Option<String> {
-    let proxy = choose(url, |name| std::env::var(name).ok()).ok()??;
+    let proxy = for_url(url).ok()??;
     Some(format!("{}:{}", proxy.host(), proxy.port()))
 }
 
@@ -88,7 +48,7 @@ fn choose(url: &Url, variable: impl Fn(&str) -> Option<String>) -> Result<Option
     let matcher = Matcher::builder()
         .all("proxy")
         .no(entries.join(","))
-        .build();
+        .build_lossy();
     if exceptions == "*" || matcher.intercept(&target).is_none() {
         return Ok(None);
     }
@@ -105,62 +65,6 @@ fn parse(text: &str) -> Result<Proxy, Error> {
             Proxy::new(&format!("http://{authority}:1080"))
         }
         _ => Ok(proxy),
-    }
-}
-
-/// Connects to a proxy that forwards one request to `origin`.
-#[derive(Debug)]
-struct ForwardingConnector {
-    origin: String,
-}
-
-impl<In: Transport> Connector<In> for ForwardingConnector {
-    type Out = ForwardingTransport<In>;
-
-    fn connect(
-        &self,
-        _: &ConnectionDetails,
-        chained: Option<In>,
-    ) -> Result<Option<Self::Out>, Error> {
-        let origin = Some(self.origin.clone());
-        Ok(chained.map(|inner| ForwardingTransport { inner, origin }))
-    }
-}
-
-/// Puts the origin before the path in the request line: RFC 9112, section 3.2.2.
-#[derive(Debug)]
-struct ForwardingTransport<T> {
-    inner: T,
-    /// `None` once the request line is sent.
-    origin: Option<String>,
-}
-
-impl<T: Transport> Transport for ForwardingTransport<T> {
-    fn transmit_output(&mut self, mut amount: usize, timeout: NextTimeout) -> Result<(), Error> {
-        if let Some(origin) = self.origin.take() {
-            let mut output = self.inner.buffers().output();
-            let head =
-                String::from_utf8_lossy(&output[..amount]).replacen(' ', &format!(" {origin}"), 1);
-            output.write_all(head.as_bytes())?;
-            amount = head.len();
-        }
-        self.inner.transmit_output(amount, timeout)
-    }
-
-    fn buffers(&mut self) -> &mut dyn Buffers {
-        self.inner.buffers()
-    }
-
-    fn await_input(&mut self, timeout: NextTimeout) -> Result<bool, Error> {
-        self.inner.await_input(timeout)
-    }
-
-    fn is_open(&mut self) -> bool {
-        self.inner.is_open()
-    }
-
-    fn is_tls(&self) -> bool {
-        self.inner.is_tls()
     }
 }
 

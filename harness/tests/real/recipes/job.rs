@@ -95,8 +95,11 @@ impl ControlPlane {
     }
 
     fn request(&self, method: &str, path: &str, body: &Value) -> Result<Value, String> {
+        let tls = TlsConfig::builder()
+            .unversioned_rustls_crypto_provider(install::http::crypto_provider())
+            .disable_verification(true);
         let config = ureq::Agent::config_builder()
-            .tls_config(TlsConfig::builder().disable_verification(true).build())
+            .tls_config(tls.build())
             .timeout_global(Some(Duration::from_secs(30)))
             .http_status_as_error(false)
             .proxy(None);

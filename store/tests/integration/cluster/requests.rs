@@ -386,8 +386,8 @@ async fn permissions_are_enforced_across_the_cluster() {
         .unwrap()
         .into_inner()
         .token;
-    for at in 0..3 {
-        let mut kv = cluster.members[at].kv();
+    for member in &cluster.members {
+        let mut kv = member.kv();
         let own = with_token(&alice, put("a/1", "x"));
         kv.put(own).await.unwrap();
         let error = kv
@@ -406,7 +406,7 @@ async fn permissions_are_enforced_across_the_cluster() {
             .unwrap_err();
         assert_eq!(error.message(), "etcdserver: invalid auth token");
         let admin = with_token(&alice, pb::DefragmentRequest {});
-        let refused = cluster.members[at].maintenance().defragment(admin).await;
+        let refused = member.maintenance().defragment(admin).await;
         let refused = refused.unwrap_err();
         assert!(refused.message().contains("permission denied"), "{refused}");
     }

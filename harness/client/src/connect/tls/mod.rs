@@ -26,7 +26,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use anyhow::{Context as _, ensure};
-use rustls::crypto::ring;
+use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -41,6 +41,14 @@ pub(super) const SUPPORTED_KEYS: &str =
     "RSA with 2048, 3072 or 4096 bits, ECDSA P-256, P-384 or P-521, or Ed25519";
 
 const MAX_PEM_BYTES: u64 = 16 << 20;
+
+#[expect(
+    deprecated,
+    reason = "`ring` has no post-quantum key exchange, but builds much faster than aws-lc"
+)]
+fn crypto_provider() -> CryptoProvider {
+    ring::default_provider()
+}
 
 pub(super) fn client_config(
     options: &ConnectOptions,
@@ -57,7 +65,7 @@ pub(super) fn client_config(
             trusted.unwrap_or_else(|| rustls_native_certs::load_native_certs().certs),
         )
     };
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let builder = ClientConfig::builder_with_provider(Arc::new(crypto_provider()))
         .with_safe_default_protocol_versions()?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
@@ -79,7 +87,7 @@ pub(super) fn client_validity(options: &ConnectOptions) -> Option<RangeInclusive
 pub(super) fn run_config(tls: &crate::rpc::Tls) -> anyhow::Result<ClientConfig> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(tls.ca_pem.as_bytes())?)?;
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let builder = ClientConfig::builder_with_provider(Arc::new(crypto_provider()))
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots);
     let Some((certificate, key)) = tls.identities.get("root") else {

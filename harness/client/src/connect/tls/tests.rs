@@ -62,7 +62,9 @@ async fn assert_handshake(
         key.unwrap(),
     )));
     for version in rustls::ALL_VERSIONS {
-        let config = ServerConfig::builder_with_protocol_versions(&[version])
+        let config = ServerConfig::builder_with_provider(Arc::new(super::crypto_provider()))
+            .with_protocol_versions(&[version])
+            .unwrap()
             .with_no_client_auth()
             .with_cert_resolver(identity.clone());
         let client = TlsConnector::from(Arc::new(client_config(&options, transport).unwrap()));

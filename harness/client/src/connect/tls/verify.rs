@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{WebPkiSupportedAlgorithms, ring, verify_tls13_signature_with_raw_key};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::{
     AlgorithmIdentifier, CertificateDer, InvalidSignature, ServerName,
     SignatureVerificationAlgorithm, UnixTime,
@@ -17,12 +17,12 @@ use rustls::{
 };
 
 use super::x509::Certificate;
-use super::{SUPPORTED_KEYS, p521};
+use super::{SUPPORTED_KEYS, crypto_provider, p521};
 
 type Algorithm = &'static dyn SignatureVerificationAlgorithm;
 
 static RING: LazyLock<WebPkiSupportedAlgorithms> =
-    LazyLock::new(|| ring::default_provider().signature_verification_algorithms);
+    LazyLock::new(|| crypto_provider().signature_verification_algorithms);
 
 /// The sizes of RSA keys whose signatures *ring* verifies.
 const RSA_BITS: RangeInclusive<usize> = 2048..=8192;

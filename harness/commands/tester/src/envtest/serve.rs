@@ -106,7 +106,7 @@ async fn serve_until_signal(
 /// Relays each connection to the next member that is running, as a load balancer does.
 async fn accept(listener: TcpListener, cluster: Cluster) {
     let mut connections = JoinSet::new();
-    for number in 0_usize.. {
+    for number in 0..usize::MAX {
         while connections.try_join_next().is_some() {}
         if connections.len() >= CONNECTIONS_MAX {
             connections.join_next().await;

@@ -577,7 +577,7 @@ fn record_control(mut outcome: Outcome, control: &mut Control) -> std::io::Resul
     control.runs += 1;
     control.caught |= outcome.exit() == Exit::Violated;
     let why = outcome.why.take().unwrap_or(outcome.sentence.clone());
-    control.why = Some(why).filter(|_| !control.caught);
+    control.why = (!control.caught).then_some(why);
     outcome.remove()
 }
 

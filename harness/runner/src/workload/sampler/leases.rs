@@ -31,7 +31,7 @@ pub(super) async fn poll(admin: &Admin, plan: &Plan, clients: &Gate) -> Infallib
         tokio::time::sleep(ttl.saturating_add(LATE_MAX)).await;
         POLL_INTERVAL
     } else {
-        return std::future::pending().await;
+        std::future::pending().await
     };
     let admin = admin.apart();
     let (mut lists, mut round) = (JoinSet::new(), 0);
