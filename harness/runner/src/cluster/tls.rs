@@ -88,7 +88,7 @@ pub(super) fn make(
         .distinguished_name
         .push(DnType::CommonName, "gauntlet run authority");
     authority.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    let authority_key = KeyPair::generate()?;
+    let authority_key = ecdsa_key()?;
     let ca = authority.self_signed(&authority_key)?;
     let issuer = Issuer::from_params(&authority, &authority_key);
 
@@ -102,7 +102,7 @@ pub(super) fn make(
         ExtendedKeyUsagePurpose::ServerAuth,
         ExtendedKeyUsagePurpose::ClientAuth,
     ];
-    let member_key = KeyPair::generate()?;
+    let member_key = ecdsa_key()?;
     let cert = member.signed_by(&member_key, &issuer)?;
 
     let mut identities = Identities::new();
@@ -143,6 +143,11 @@ pub(super) fn make(
     })
 }
 
+/// The members' key also signs auth tokens with ES256, which requires P-256.
+fn ecdsa_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+}
+
 /// Returns a client certificate for `user` and its key, in PEM format.
 fn client_certificate(
     user: &str,
@@ -153,7 +158,7 @@ fn client_certificate(
     client.distinguished_name.push(DnType::CommonName, user);
     client.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     client.serial_number = serial.map(Into::into);
-    let key = KeyPair::generate()?;
+    let key = ecdsa_key()?;
     Ok((client.signed_by(&key, issuer)?.pem(), key.serialize_pem()))
 }
 
@@ -174,4 +179,23 @@ fn revocation_list(issuer: &Issuer<'_, &KeyPair>) -> anyhow::Result<Vec<u8>> {
         key_identifier_method: KeyIdMethod::Sha256,
     };
     Ok(list.signed_by(issuer)?.der().to_vec())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_key_has_the_type_that_its_signing_method_requires() {
+        let dir = tempfile::tempdir().unwrap();
+        make(dir.path(), &[], &[]).unwrap();
+        for (name, algorithm) in [
+            ("key", &rcgen::PKCS_ECDSA_P256_SHA256),
+            ("ed25519-key", &rcgen::PKCS_ED25519),
+        ] {
+            let pem = std::fs::read_to_string(dir.path().join(name)).unwrap();
+            let key = KeyPair::from_pem(&pem).unwrap();
+            assert_eq!(key.algorithm(), algorithm, "{name}");
+        }
+    }
 }
