@@ -25,6 +25,9 @@
 pub mod cli;
 mod serve;
 
+// Cargo would warn of an unused dependency. Cargo.toml says why it is there.
+use either as _;
+
 pub use client::{clock, recorder, rpc};
 pub use install;
 pub use runner::cluster::sparse;
