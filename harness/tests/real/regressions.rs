@@ -106,10 +106,13 @@ fn a_wal_without_entries_fails_the_job_after_a_snapshot() {
 
 /// Writes a scenario in which a member with several WAL files reopens them for a downgrade. `arms` precede the downgrade.
 fn write_downgrade(gauntlet: &Gauntlet, arms: &str) {
+    // A new member can have storage version 3.5 for some seconds. From there, it would migrate without reading its WAL.
+    let migrated = r#""new-storage-version":"3.7.0""#;
     let fields = format!(
         "step = [
           {{ do = 'wait_cluster_version' }},
           {{ do = 'puts', count = 500, prefix = 'fill/' }},
+          {{ do = 'sleep', when = {{ log = '{migrated}', of = 'm1' }} }},
           {arms}
           {{ do = 'downgrade_cancel' }},
         ]
@@ -128,8 +131,10 @@ fn a_purge_while_the_wal_is_reopened_is_a_known_bug() {
     ] {
         let gauntlet = Gauntlet::new();
         // A downgrade also saves a snapshot, after which the member would not need the older files.
+        // While the panic unwinds, the raft loop can fail to write to the closed WAL, and must not exit first.
         let arms = format!(
             "{{ do = 'arm', target = 'm1', fault = 'saving', symbol = 'storage.(*storage).SaveSnap', act = 'hold', for = '30 s' }},
+            {{ do = 'arm', target = 'm1', fault = 'exiting', symbol = 'zap.(*Logger).Fatal', act = 'hold', for = '30 s' }},
             {{ do = 'arm', target = 'm1', fault = 'reopening', symbol = '{function}', called_from = '(*WAL).Reopen', act = 'hold', for = '2 s' }},"
         );
         write_downgrade(&gauntlet, &arms);
