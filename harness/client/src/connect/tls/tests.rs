@@ -28,7 +28,7 @@ fn issue(name: &str, issuer: Option<&Identity>, edit: Edit) -> Identity {
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     edit(&mut params);
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let signer = issuer.map_or((&params, &key), |issuer| (&issuer.params, &issuer.key));
     let certificate = params
         .signed_by(&key, &Issuer::from_params(signer.0, signer.1))
@@ -145,7 +145,7 @@ async fn a_chain_must_lead_to_a_trusted_key_through_cas() {
 #[tokio::test]
 async fn a_server_must_have_the_key_of_its_certificate() {
     let mut server = issue("leaf", None, |_| ());
-    server.key = KeyPair::generate().unwrap();
+    server.key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     for transport in [Transport::Tls, Transport::UnverifiedTls] {
         assert_handshake(&server, &server, transport, "not signed with its key").await;
     }
