@@ -9,7 +9,7 @@ use checker::verdict::{Exit, Guarantee, Verdict};
 use clap::Args as ClapArgs;
 use runner::campaign::{
     Cell, Jobs, Outcome, PreparedRun, create_output_dir, median, random_seed, resolve, run,
-    typed_time,
+    typed_etcd_args, typed_time,
 };
 use runner::run::measurements;
 use runner::run::progress::Progress;
@@ -94,9 +94,8 @@ pub(super) struct Args {
     /// Number of members, instead of the scenario's.
     #[arg(long)]
     members: Option<u32>,
-    /// An extra flag for every member, for example --etcd-arg=--quota-backend-bytes=1000000.
-    #[arg(long = "etcd-arg", allow_hyphen_values = true)]
-    etcd_args: Vec<String>,
+    #[command(flatten)]
+    etcd: EtcdArgs,
     /// Change a field of the scenario or of its plan, for example --set traffic.clients=1.
     #[arg(long = "set", value_name = "PATH=VALUE", value_parser = assignment)]
     set: Vec<(String, String)>,
@@ -138,6 +137,13 @@ pub(super) struct Args {
     write_budget: Option<u64>,
 }
 
+#[derive(Debug, ClapArgs)]
+pub(super) struct EtcdArgs {
+    /// An extra flag for every member, for example --etcd-arg=--quota-backend-bytes=1000000.
+    #[arg(long = "etcd-arg", allow_hyphen_values = true)]
+    pub(super) etcd_args: Vec<String>,
+}
+
 impl Args {
     /// The command-line arguments that repeat this scenario, except the store, bug and seed, which the plan records.
     fn typed(&self, scenario: &str) -> Vec<String> {
@@ -167,7 +173,7 @@ impl Args {
             self.write_budget
                 .map(|bytes| format!("--write-budget={bytes}B")),
         );
-        words.extend(self.etcd_args.iter().map(|arg| format!("--etcd-arg={arg}")));
+        words.extend(typed_etcd_args(&self.etcd.etcd_args));
         let set = self.set.iter();
         words.extend(set.map(|(path, value)| format!("--set={path}={value}")));
         words.extend(
@@ -427,7 +433,7 @@ impl Args {
         Overrides {
             time_ms: self.time.map(millis),
             members: self.members,
-            etcd_args: self.etcd_args.clone(),
+            etcd_args: self.etcd.etcd_args.clone(),
             set: self
                 .crash_states
                 .iter()

@@ -5,6 +5,9 @@ use semver::Version;
 use super::is_in;
 use crate::plan::Plan;
 
+/// Precedes a list of feature gates, such as `A=true,B=false`.
+pub const FEATURE_GATES: &str = "--feature-gates=";
+
 /// The name under which [`Plan::drawn`] lists the flags that members run without.
 const OMITTED: &str = "cluster.flags_omitted";
 
@@ -119,7 +122,7 @@ pub fn of_harness(release: &Version) -> impl Iterator<Item = &'static str> {
 }
 
 /// Checks that a scenario may pass this flag to members.
-pub(crate) fn given(flag: &str) -> Result<(), String> {
+pub fn given(flag: &str) -> Result<(), String> {
     let given = name(flag);
     if !given.starts_with("--") || given.len() < 3 {
         return Err(format!(

@@ -330,6 +330,9 @@ impl Investigation {
             .each_ref()
             .map(|build| quoted(&build.pin.spec));
         let bug = String::from_iter(builds.bug.map(|bug| format!(" --bug {}", quoted(bug))));
+        let flags: String = runner::campaign::typed_etcd_args(&builds.subjects[NEW].etcd_args)
+            .map(|word| format!(" {}", quoted(&word)))
+            .collect();
         // Only a search leads to a pursuit's variant again.
         let time = if self.trial.is_derived {
             " --for 3m"
@@ -351,7 +354,7 @@ impl Investigation {
             pairs: suspect.retests + 1,
             pairs_differing: suspect.matches + 1,
             command: format!(
-                "gauntlet ci {input} --store {new} --against {base}{bug} --seed {seed}{time}"
+                "gauntlet ci {input} --store {new} --against {base}{bug}{flags} --seed {seed}{time}"
             ),
             new_dir,
             base_dir,

@@ -52,6 +52,8 @@ pub(crate) fn finish(
     let whole = entry.repro.clone();
     if let Reproducer::Requests(sequence) = &mut entry.repro {
         *sequence = smallest(runner, sequence, &entry.finding.sign, until)?;
+        // Every attempt had the job's flags, even if shrinking removed them.
+        runner.add_etcd_args(&mut sequence.setup);
         // The page's script must send what the session sent.
         runner.support(&sequence.setup).fit_sequence(sequence);
     }
@@ -174,7 +176,8 @@ fn others(runner: &HuntRunner) -> impl Iterator<Item = HuntRunner> {
         install::path(version, &install::Options::from_env().ok()?).ok()?;
         let subject =
             (spec != runner.subject.pin.spec).then(|| subject::resolve(&spec, &[], &mut |_| {}));
-        Some(runner.on(subject?.ok()?))
+        let subject = subject?.ok()?.with_etcd_args(&runner.subject.etcd_args);
+        Some(runner.on(subject.ok()?))
     })
 }
 

@@ -86,6 +86,9 @@ pub(crate) fn reached(runner: &HuntRunner) -> anyhow::Result<Result<Vec<HoldSite
         let scenario = Scenario::parse("places", &hold_scenario(load, "places", &[]))?;
         let mut plan = scenarios::plan(&scenario, 1, &Overrides::default())?;
         plan.store = runner.subject.pin.clone();
+        plan.cluster
+            .flags
+            .extend_from_slice(&runner.subject.etcd_args);
         runner.subject.without.fit(&mut plan);
         let run = runner.record(&plan, async |admin| {
             let trace = Box::pin(trace_reached(admin, &plan, &symbols, &names));

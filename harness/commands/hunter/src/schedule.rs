@@ -59,6 +59,8 @@ pub const PLACES: &str = "places.json";
 pub struct HuntOptions {
     /// One or more stores, as `--store` names them.
     pub stores: Vec<String>,
+    /// Further flags of every member.
+    pub etcd_args: Vec<String>,
     pub time: Duration,
     pub out: PathBuf,
     /// The seed of the first session, or `None` for a random one.

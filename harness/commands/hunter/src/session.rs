@@ -111,6 +111,13 @@ impl HuntRunner {
         }
     }
 
+    /// Appends the job's flags, so that they override the sequence's own and are stored with it.
+    pub(crate) fn add_etcd_args(&self, setup: &mut Setup) {
+        let etcd_args = &self.subject.etcd_args;
+        setup.flags.retain(|flag| !etcd_args.contains(flag));
+        setup.flags.extend_from_slice(etcd_args);
+    }
+
     /// The part of the API that all stores of this sequence support.
     pub(crate) fn support(&self, setup: &Setup) -> Support {
         let other = setup.other_store().and_then(|store| self.others.get(store));
@@ -234,6 +241,8 @@ impl HuntRunner {
         seed: u64,
         mode: CheckMode,
     ) -> anyhow::Result<PlayResult> {
+        let sequence = &mut sequence.clone();
+        self.add_etcd_args(&mut sequence.setup);
         let plan = self.plan(sequence, seed)?;
         let mut sent = Vec::new();
         let phases = async |admin: &Admin| {

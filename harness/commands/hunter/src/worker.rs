@@ -204,6 +204,7 @@ pub(crate) fn requests(
     if lacks(Feature::Clusters) {
         setup.members = 1;
     }
+    runner.add_etcd_args(&mut setup);
     let avoid: Vec<_> = avoid
         .iter()
         .filter(|(_, share)| stream.below(100) < *share)
@@ -270,7 +271,7 @@ pub fn runners(options: &HuntOptions, out: &Path) -> anyhow::Result<Vec<HuntRunn
     let subjects = options
         .stores
         .iter()
-        .map(|spec| resolve(spec, &[]))
+        .map(|spec| resolve(spec, &[])?.with_etcd_args(&options.etcd_args))
         .collect::<anyhow::Result<Vec<_>>>()?;
     let others = BTreeMap::from_iter(
         subjects

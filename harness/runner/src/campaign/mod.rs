@@ -83,7 +83,10 @@ impl<'a> Cell<'a> {
             seed,
             out,
             bug: None,
-            overrides: Overrides::default(),
+            overrides: Overrides {
+                etcd_args: subject.etcd_args.clone(),
+                ..Overrides::default()
+            },
         }
     }
 
@@ -105,6 +108,15 @@ impl<'a> Cell<'a> {
         }
     }
 
+    /// The scenario and the flags with which `gauntlet run` makes a job's run.
+    fn typed(&self) -> Vec<String> {
+        let time = self.overrides.time_ms.map(Duration::from_millis);
+        let mut words = vec![self.scenario.argument().to_owned()];
+        words.extend(time.map(typed_time));
+        words.extend(typed_etcd_args(&self.overrides.etcd_args));
+        words
+    }
+
     fn prepare_scenario(&self) -> anyhow::Result<PreparedRun> {
         let mut plan = self.plan()?;
         let errors = crate::nemesis::check_calls(&plan).errors;
@@ -117,9 +129,10 @@ impl<'a> Cell<'a> {
             }
         }
         plan.build = crate::BUILD.into();
-        let argument = self.scenario.argument();
-        if argument != plan.scenario {
-            plan.typed = vec![argument.into()];
+        // Hunts and comparisons compose scenarios that `run` does not know.
+        let typed = self.typed();
+        if typed[0] != plan.scenario || typed.len() > 1 && scenarios::find(&plan.scenario).is_ok() {
+            plan.typed = typed;
         }
         plan.store = self.subject.pin.clone();
         let has_topology = self.subject.program.arguments.topology().is_some();
@@ -192,7 +205,10 @@ impl<'a> Cell<'a> {
             let in_own_file = plan.cluster.all_flags().any(|flag| *flag == missing.flag)
                 && Path::new(&self.scenario.file).is_file()
                 && library.all(|scenario| scenario.text != self.scenario.text);
-            if in_own_file || self.overrides.etcd_args.contains(&missing.flag) {
+            // The store under test accepts a job's flags, so only another release of an upgrade can reject one.
+            let is_given = self.overrides.etcd_args.contains(&missing.flag)
+                && !self.subject.etcd_args.contains(&missing.flag);
+            if in_own_file || is_given {
                 return Err(usage(missing.message));
             }
             reasons.push(missing.message);
@@ -687,6 +703,10 @@ pub fn runtime() -> anyhow::Result<tokio::runtime::Runtime> {
 
 pub fn typed_time(time: Duration) -> String {
     format!("--for={}", humantime::format_duration(time)).replace(' ', "")
+}
+
+pub fn typed_etcd_args(flags: &[String]) -> impl Iterator<Item = String> {
+    flags.iter().map(|flag| format!("--etcd-arg={flag}"))
 }
 
 #[cfg(test)]

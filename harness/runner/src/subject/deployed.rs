@@ -209,6 +209,7 @@ pub fn running_cluster_with_budget(
         pin,
         program,
         without: lacks,
+        etcd_args: Vec::new(),
     })
 }
 

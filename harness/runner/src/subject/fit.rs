@@ -196,26 +196,10 @@ fn has_step(plan: &Plan, matches: impl Fn(&Action) -> bool) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt as _;
-
     use scenarios::{Overrides, Scenario};
 
     use super::*;
-    use crate::subject::{Subject, SubjectError, resolve};
-
-    fn own_build(dir: &std::path::Path, rejected: &str) -> Result<Subject, SubjectError> {
-        let script = include_str!("../../../install/testdata/fake-etcd.sh");
-        let binary = dir.join("etcd");
-        std::fs::write(
-            &binary,
-            script
-                .replace("VERSION", "3.8.0")
-                .replace("REJECTED", rejected),
-        )
-        .unwrap();
-        std::fs::set_permissions(&binary, std::fs::Permissions::from_mode(0o755)).unwrap();
-        resolve(binary.to_str().unwrap(), &[], &mut |_| {})
-    }
+    use crate::subject::fixture::own_build;
 
     /// Fits a scenario with these fields of `[cluster]` to a build without these flags.
     fn fit(cluster: &str, rejected: &str) -> (Plan, Vec<String>) {

@@ -6,7 +6,10 @@
 
 mod commands;
 mod deployed;
+mod etcd_args;
 mod fit;
+#[cfg(test)]
+pub(crate) mod fixture;
 mod variations;
 
 pub use deploy::CLUSTER_WIDE;
@@ -28,6 +31,8 @@ pub struct Subject {
     pub pin: StorePin,
     pub program: Program,
     pub without: Without,
+    /// The flags that a job passes to every member of every run.
+    pub etcd_args: Vec<String>,
 }
 
 impl Subject {
@@ -107,6 +112,7 @@ pub fn resolve(
         pin,
         program,
         without: lacks,
+        etcd_args: Vec::new(),
     })
 }
 

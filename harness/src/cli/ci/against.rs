@@ -54,7 +54,7 @@ pub(super) fn main(
         Err(error) if exit_of(&error) == Exit::Violated => {
             return resolve_base(base).and(Err(error));
         }
-        new => [new?, resolve_base(base)?],
+        new => with_etcd_args(new?, resolve_base(base)?, &args.etcd.etcd_args)?,
     };
     if args.scenarios.is_empty() {
         required = args.suite.scenarios_for(&builds[..1]);
@@ -124,6 +124,16 @@ pub(super) fn main(
         results.suite.problems.push(problem);
     }
     files.publish_comparison(results)
+}
+
+/// Passes the flags to both builds, except those that only the new build has.
+fn with_etcd_args(new: Subject, base: Subject, flags: &[String]) -> anyhow::Result<[Subject; 2]> {
+    let new = new.with_etcd_args(flags)?;
+    let (base, lacking) = base.with_accepted_etcd_args(flags);
+    for flag in lacking {
+        errln!("Only the new build gets {flag}, since the base lacks it.");
+    }
+    Ok([new, base])
 }
 
 fn resolve_base(spec: &str) -> anyhow::Result<Subject> {

@@ -28,7 +28,7 @@ use scenarios::{Scenario, smoke};
 
 use self::publish::JobFiles;
 use super::combination::{CombinationArgs, crashes_at_stages};
-use super::run::duration;
+use super::run::{EtcdArgs, duration};
 use super::{KnownBugs, hunt};
 use crate::cli::conclusion::Conclusion;
 
@@ -75,6 +75,8 @@ pub(super) struct Args {
     /// on the scenarios that are most likely to exercise the changed lines.
     #[arg(long, value_name = "STORE", requires = "store")]
     against: Option<String>,
+    #[command(flatten)]
+    etcd: EtcdArgs,
     /// Number of runs of each scenario on each store [default: 1; nightly: 10].
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     runs: Option<u64>,
@@ -142,7 +144,7 @@ fn run_job(args: &Args, suite: Suite, files: &mut JobFiles<'_>) -> anyhow::Resul
     let subjects = args
         .store
         .iter()
-        .map(|spec| resolve(spec, &[]))
+        .map(|spec| resolve(spec, &[])?.with_etcd_args(&args.etcd.etcd_args))
         .collect::<anyhow::Result<Vec<_>>>()?;
     let mut scenarios = super::scenarios(&args.scenarios)?;
     if scenarios.is_empty() {
@@ -262,6 +264,7 @@ fn add_hunt(
     let time = args.time.map_or(HUNT, |time| time / 3);
     let options = HuntOptions {
         stores: args.store.clone(),
+        etcd_args: args.etcd.etcd_args.clone(),
         time,
         out: out.join("hunt"),
         seed: None,

@@ -58,6 +58,8 @@ pub(super) struct Args {
     /// The store, as for `gauntlet run`; required except with --list. Pass two to also compare their responses and test mixed clusters.
     #[arg(long, required_unless_present = "list")]
     store: Vec<String>,
+    #[command(flatten)]
+    etcd: super::run::EtcdArgs,
     /// How long to hunt, for example 30m or 8h.
     #[arg(long = "for", value_name = "TIME", value_parser = super::run::duration, default_value = "10m")]
     time: Duration,
@@ -104,6 +106,7 @@ impl Args {
     fn options(&self) -> HuntOptions {
         HuntOptions {
             stores: self.store.clone(),
+            etcd_args: self.etcd.etcd_args.clone(),
             time: self.time,
             out: self.out.clone(),
             seed: self.seed,

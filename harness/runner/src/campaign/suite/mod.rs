@@ -32,7 +32,7 @@ use crate::campaign::exit_code::exit_of;
 use crate::campaign::running::{self, Running};
 use crate::campaign::shard::Shard;
 use crate::campaign::upload::Uploader;
-use crate::campaign::{Cell, Jobs, Outcome, PreparedRun, run, tidy, typed_time};
+use crate::campaign::{Cell, Jobs, Outcome, PreparedRun, run, tidy};
 use crate::judging;
 use crate::run::progress::{log_interval, spinner};
 use crate::run::{Interrupted, remove_data};
@@ -549,10 +549,6 @@ impl Planned<'_> {
 fn outcome_of(cell: &Cell<'_>, is_repeat: bool) -> anyhow::Result<Outcome> {
     let _running = Running::start(&cell.scenario.name);
     let outcome = cell.prepare().and_then(|mut ready| {
-        if let Some(time_ms) = cell.overrides.time_ms {
-            let time = typed_time(Duration::from_millis(time_ms));
-            ready.plan.typed = vec![cell.scenario.argument().into(), time];
-        }
         if is_repeat {
             ready
                 .plan
@@ -612,10 +608,9 @@ fn to_result(outcome: &Outcome, cell: &Cell<'_>) -> Run {
     let command = match &outcome.story {
         Some(story) if !may_lose_state => story.command.clone(),
         _ => {
-            let (scenario, store) = (
-                quoted(cell.scenario.argument()),
-                quoted(&cell.subject.pin.spec),
-            );
+            let typed: Vec<_> = cell.typed().iter().map(|word| quoted(word)).collect();
+            let scenario = typed.join(" ");
+            let store = quoted(&cell.subject.pin.spec);
             let seed = &outcome.seed;
             Some(format!(
                 "gauntlet run {scenario} --store {store} --seed {seed}"

@@ -36,6 +36,7 @@ impl Simulation {
     fn new(known: &str) -> Self {
         let subject = Subject {
             pin: Default::default(),
+            etcd_args: Vec::new(),
             program: runner::cluster::Program {
                 binary: "store".into(),
                 arguments: runner::cluster::Template::parse(
