@@ -6,7 +6,7 @@
 use checker::history::words::{count, printable};
 use checker::verdict::{Guarantee, Verdict};
 
-use crate::story::{CRASH_SENTENCES_MAX, NOT_LINEARIZABLE};
+use crate::story::{CRASH_SENTENCES_MAX, NOT_LINEARIZABLE, UNREACHED_FAILPOINTS};
 use crate::text::{Text, TextStyle, shorten};
 use crate::{Context, Proof, RaftStates, Story, clock, test_result};
 
@@ -143,7 +143,15 @@ fn render<'s>(story: &'s Story, report: &str, again: &str, limits: &Limits) -> T
         _ => {}
     }
     write_steps(&mut text, story, limits);
-    text.list_row("Not covered", &story.not_covered);
+    let mut gaps = story.not_covered.clone();
+    // A list drops what is in brackets, but these names are what a pass must show.
+    for gap in gaps.extract_if(.., |gap| is_pass && gap.starts_with(UNREACHED_FAILPOINTS)) {
+        text.row(
+            "Not reached",
+            gap[UNREACHED_FAILPOINTS.len()..].trim_end_matches(')'),
+        );
+    }
+    text.list_row("Not covered", &gaps);
     if !report.is_empty() {
         text.path_row("Report", report);
     }

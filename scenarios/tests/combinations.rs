@@ -336,6 +336,22 @@ fn a_failpoint_without_a_stage_is_tried() {
     let plan = plan(&scenario.unwrap(), 1, &Overrides::default()).unwrap();
     let tried: Vec<_> = arms(&plan).filter_map(|arm| arm.point.as_deref()).collect();
     assert_eq!(tried, ["brandNew", "walBeforeSync"]);
+    let names: Vec<_> = plan.steps.iter().map(|step| step.action.name()).collect();
+    let while_armed = [
+        "arm",
+        "defragment",
+        "snapshot",
+        "inspect",
+        "compact",
+        "disarm",
+    ];
+    assert_eq!(
+        names
+            .windows(6)
+            .filter(|steps| *steps == while_armed)
+            .count(),
+        2
+    );
 }
 
 #[test]

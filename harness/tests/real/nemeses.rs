@@ -139,13 +139,10 @@ fn members_are_killed_at_each_stage_by_failpoint_and_by_function() {
 fn the_other_failpoints_of_a_gofail_build_are_tried() {
     let (crashes, reached) = run_to_stages("crash-other", GOFAIL);
     assert!(crashes > 0);
-    assert!(
-        reached
-            .as_array()
-            .unwrap()
-            .contains(&"raftBeforeAdvance".into()),
-        "{reached}"
-    );
+    for failpoint in ["raftBeforeAdvance", "defragdbFail"] {
+        let names = reached.as_array().unwrap();
+        assert!(names.contains(&failpoint.into()), "{reached}");
+    }
 }
 
 #[test]

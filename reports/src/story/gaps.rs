@@ -121,6 +121,8 @@ fn of_record(record: &ObservationRecord) -> Option<String> {
     }
 }
 
+pub(crate) const UNREACHED_FAILPOINTS: &str = "failpoints that were not reached (";
+
 /// Names the failpoints that were armed in vain. A stage that is missed has a fallback, or makes the run inconclusive.
 pub(super) fn of_failpoints(plan: &Plan, missed: &[String]) -> Option<String> {
     let stages = plan.stages();
@@ -128,7 +130,7 @@ pub(super) fn of_failpoints(plan: &Plan, missed: &[String]) -> Option<String> {
         .iter()
         .filter(|name| stages.iter().all(|stage| stage.name != *name));
     let names: Vec<_> = failpoints.map(|name| printable(name)).collect();
-    (!names.is_empty()).then(|| format!("failpoints that were not reached ({})", names.join(", ")))
+    (!names.is_empty()).then(|| format!("{UNREACHED_FAILPOINTS}{})", names.join(", ")))
 }
 
 fn describe_never_held(functions: &[String]) -> String {

@@ -124,6 +124,10 @@ impl Nemesis {
                     "a fault interrupted it, so its outcome is unknown: {error:#}"
                 ))
             }
+            Err(_) if self.follows_armed_kill(step).await => {
+                self.step_notes.note_no_effect();
+                Ok("an armed fault had already killed the member".into())
+            }
             result => result,
         };
         match &result {
@@ -140,6 +144,23 @@ impl Nemesis {
             }
         }
         Ok(result)
+    }
+
+    /// Whether a generated step is an operation that was to provoke a kill, which came earlier.
+    async fn follows_armed_kill(&self, step: &RunningStep) -> bool {
+        let cluster = self.admin.cluster();
+        let members = match step.action {
+            _ if !self.is_composed || step.requests.is_rejected() => return false,
+            Action::Defragment { .. } | Action::Snapshot { .. } => step.targets().to_vec(),
+            Action::Compact { .. } => cluster.names().await,
+            _ => return false,
+        };
+        for member in &members {
+            if cluster.is_running(member).await || !cluster.may_exit(member).await {
+                return false;
+            }
+        }
+        true
     }
 
     /// Records that a step has failed, after it began to act on `affected`.
