@@ -4,6 +4,12 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
+/// The feature gates with which members compare their hashes, each with its flag before 3.6.
+pub const CORRUPTION_GATES: [(&str, &str); 2] = [
+    ("InitialCorruptCheck", "initial-corrupt-check"),
+    ("CompactHashCheck", "compact-hash-check-enabled"),
+];
+
 /// A parsed list of flags. Names have no dashes in front and no `experimental-` prefix, and the last value counts.
 #[derive(Clone, Debug, Default)]
 pub struct Flags<'a> {
@@ -48,7 +54,22 @@ impl<'a> Flags<'a> {
         self.get(name).is_some_and(is_true)
     }
 
-    /// Whether an alpha feature is enabled: by its gate since 3.6, or by its flag before.
+    /// Whether a feature gate is set, by its name or perhaps by its stage.
+    pub fn sets_gate(&self, gate: &str) -> bool {
+        [gate, "AllAlpha", "AllBeta"]
+            .iter()
+            .any(|name| self.gates.contains_key(name))
+    }
+
+    /// Whether the gates that are on by default are turned off.
+    pub fn disables_beta_gates(&self) -> bool {
+        self.gates
+            .get("AllBeta")
+            .is_some_and(|value| !is_true(value))
+    }
+
+    /// Whether a feature is enabled: by its gate since 3.6, or by its flag before. The gates that a build enables by
+    /// default must be among the flags.
     fn has_feature(&self, gate: &str, flag: &str) -> bool {
         let value = self.gates.get(gate).or(self.gates.get("AllAlpha"));
         value.is_some_and(|value| is_true(value)) || self.is_on(flag)
@@ -85,8 +106,9 @@ impl<'a> Flags<'a> {
     /// Whether members compare their hashes, and so may raise a CORRUPT alarm.
     pub fn checks_corruption(&self) -> bool {
         self.is_nonzero("corrupt-check-time")
-            || self.has_feature("InitialCorruptCheck", "initial-corrupt-check")
-            || self.has_feature("CompactHashCheck", "compact-hash-check-enabled")
+            || CORRUPTION_GATES
+                .iter()
+                .any(|(gate, flag)| self.has_feature(gate, flag))
     }
 
     pub fn checkpoints_leases(&self) -> bool {

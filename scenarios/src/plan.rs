@@ -33,7 +33,7 @@ pub use crate::traffic::{
 /// The major version of `plan.toml`. A newer major is rejected.
 pub const PLAN_MAJOR: u32 = 1;
 /// The minor version: grows when fields are added.
-pub const PLAN_MINOR: u32 = 15;
+pub const PLAN_MINOR: u32 = 16;
 /// Identifies the sampling algorithm. It changes whenever sampling does, so that an old seed never silently yields a
 /// different plan.
 pub const SEED_SCHEME: &str = "chacha20-named-streams-1";

@@ -25,6 +25,9 @@ pub struct StorePin {
     /// The release of the etcd binary that the store's command runs or wraps, if any. Its known bugs apply too.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub wrapped_etcd: String,
+    /// The feature gates that the binary lists, each with its default. Empty before etcd 3.6 and in plans before 1.16.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub gates: BTreeMap<String, bool>,
     /// The etcd features that the store lacks, named as in `--without`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub without: Vec<String>,

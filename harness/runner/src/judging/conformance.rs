@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use api::flags::CORRUPTION_GATES;
 use checker::history::ObservationRecord;
 use checker::run::{About, Conformance, Recorded};
 use failpoints::disk::Effect;
 use failpoints::trace::Act;
 use scenarios::plan::{Action, Plan, StoreKind};
+use scenarios::stores::flags::FEATURE_GATES;
 use scenarios::stores::{Feature, lacks};
 
 pub(super) fn of(plan: &Plan) -> Conformance {
@@ -17,12 +19,41 @@ pub(super) fn of(plan: &Plan) -> Conformance {
     }
     conformance.is_hunt = plan.is_hunt();
     conformance.has_own_command = plan.may_have_other_flags();
-    conformance.flags = passed_flags(plan, plan.flags());
+    conformance.flags = default_gates(plan);
+    conformance.flags.extend(passed_flags(plan, plan.flags()));
     for own in &plan.cluster.member_settings {
         let flags = passed_flags(plan, own.flags.iter());
         conformance.member_flags.insert(own.name.clone(), flags);
     }
     conformance
+}
+
+/// The feature gates that are on by default, as flags that the plan's own override.
+///
+/// A feature counts if all of the plan's binaries have it. A check for corruption counts if any may have it, since it
+/// excuses an alarm. That includes a binary that no longer lists its gate.
+fn default_gates(plan: &Plan) -> Vec<String> {
+    let pins = || plan.swaps.iter().chain([&plan.store]);
+    let keeps_defaults = !plan.cluster.parsed_flags().disables_beta_gates();
+    let common = plan
+        .store
+        .gates
+        .keys()
+        .map(String::as_str)
+        .filter(|gate| keeps_defaults && pins().all(|pin| pin.gates.get(*gate) == Some(&true)));
+    let checks = CORRUPTION_GATES
+        .iter()
+        .map(|(gate, _)| *gate)
+        .filter(|gate| {
+            pins().any(|pin| match pin.gates.get(*gate) {
+                Some(is_on) => *is_on && keeps_defaults,
+                None => !pin.gates.is_empty(),
+            })
+        });
+    let gates = common.chain(checks);
+    gates
+        .map(|gate| format!("{FEATURE_GATES}{gate}=true"))
+        .collect()
 }
 
 /// Selects the flags that reach the members.
@@ -160,6 +191,30 @@ mod tests {
             let stored = Plan::from_toml("plan.toml", &plan.to_toml()).unwrap();
             assert!(of(&stored).has_own_command && may_compact_itself(&stored));
         }
+    }
+
+    #[test]
+    fn checks_get_the_builds_own_defaults() {
+        let features = |defaults: &[(&str, bool)], flag: &str| {
+            let mut plan = plan_on("./bin/etcd", StoreKind::Etcd);
+            let defaults = defaults
+                .iter()
+                .map(|(gate, is_on)| (gate.to_string(), *is_on));
+            plan.store.gates = defaults.collect();
+            plan.cluster.flags.push(format!("{FEATURE_GATES}{flag}"));
+            let stored = Plan::from_toml("plan.toml", &plan.to_toml()).unwrap();
+            let flags = of(&stored).flags;
+            let flags = api::flags::Flags::parse(&flags);
+            (flags.checkpoints_leases(), flags.checks_corruption())
+        };
+        let gates = ["LeaseCheckpoint", "CompactHashCheck", "InitialCorruptCheck"];
+        let [off, on] = [false, true].map(|is_on| gates.map(|gate| (gate, is_on)));
+        assert_eq!(features(&[], "Other=true"), (false, false));
+        assert_eq!(features(&off, "Other=true"), (false, false));
+        assert_eq!(features(&on, "Other=true"), (true, true));
+        assert_eq!(features(&on, "LeaseCheckpoint=false"), (false, true));
+        assert_eq!(features(&on, "AllBeta=false"), (false, false));
+        assert_eq!(features(&off[..2], "Other=true"), (false, true));
     }
 
     #[test]

@@ -179,16 +179,17 @@ fn etcd(
             "{spec}: cannot list its failpoints, so faults use its functions: {error:#}"
         ));
     }
+    let flags = FlagSet::of_binary(&resolved.binary, &resolved.version, own_build);
     let pin = StorePin {
         spec: spec.to_owned(),
         version: resolved.version.to_string(),
         sha256: resolved.sha256,
         kind: StoreKind::Etcd,
         points,
+        gates: flags.feature_gates().into_iter().collect(),
         is_wrapper: own_build && install::is_wrapper(&resolved.binary)?,
         ..StorePin::default()
     };
-    let flags = FlagSet::of_binary(&resolved.binary, &resolved.version, own_build);
     let mut required = fit::REQUIRED_FLAGS.iter();
     if let Some(flag) = required.find(|flag| flags.missing().contains(flag)) {
         return Err(SubjectError::Named(format!(
