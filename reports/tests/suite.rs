@@ -44,6 +44,7 @@ fn run(seed: u64, outcome: Outcome) -> Run {
         unchecked_limits: false,
         not_checked: Vec::new(),
         time_to_verdict_ms: 4000,
+        gates: Vec::new(),
         planted: None,
         command: Some(format!(
             "gauntlet run defrag-crash --store etcd@3.5.1 --seed {seed}"
@@ -82,6 +83,7 @@ pub(crate) fn suite(cells: Vec<Cell>) -> Suite {
         spec: format!("etcd@{version}"),
         name: format!("etcd {version}"),
         short: version.into(),
+        ..Store::default()
     };
     let mut suite = Suite {
         major: MAJOR,

@@ -3,7 +3,11 @@
 # It handles --version and --help whatever else is passed, and its help text is wrong.
 case " $* " in
   *" --version "*) echo "etcd Version: VERSION"; exit 0 ;;
-  *" --help "*) echo "  --max-wals"; exit 0 ;;
+  *" --help "*)
+    echo "  --max-wals"
+    printf '    %s=true|false (ALPHA - default=false)\n' AllAlpha Gone LeaseCheckpoint NewAlpha
+    printf '    %s=true|false (BETA - default=true)\n' FastLeaseKeepAlive NewBeta
+    exit 0 ;;
 esac
 for flag; do
   case $flag in

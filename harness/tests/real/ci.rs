@@ -2,6 +2,7 @@
 
 use std::io::Write as _;
 use std::net::TcpListener;
+use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 
 use rustls::pki_types::PrivateKeyDer;
@@ -252,4 +253,74 @@ fn an_upload_trusts_the_certificates_of_the_machine() {
     let mut command = gauntlet.command(&Vec::from_iter(hunt.split(' ').chain([url.as_str()])));
     let output = command.env("SSL_CERT_FILE", trusted).output().unwrap();
     assert_eq!(output.status.code(), Some(0), "{output:?}");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn unknown_gates_are_flipped_unless_members_do_not_start_with_that() {
+    let gauntlet = Gauntlet::new();
+    let out = gauntlet.out.path();
+    expect(&gauntlet, "etcd install 3.7.5", 0);
+    // etcd starts with this gate only if LeaseCheckpoint is on too.
+    let mut binary = std::fs::read(expect(&gauntlet, "etcd path 3.7.5", 0)).unwrap();
+    let (old, new) = (b"LeaseCheckpointPersist", b"LeaseCheckpointUnknown");
+    for at in 0..binary.len() {
+        if binary[at..].starts_with(old) {
+            binary[at..][..new.len()].copy_from_slice(new);
+        }
+    }
+    std::fs::write(out.join("etcd"), binary).unwrap();
+    std::fs::set_permissions(out.join("etcd"), PermissionsExt::from_mode(0o755)).unwrap();
+    let scenario = "name = 'a'\ntitle = 'A'\ncluster.members = 1\ntraffic.time = '300 ms'\n";
+    std::fs::write(out.join("a.toml"), scenario).unwrap();
+    let without = format!(
+        "{scenario}cluster.member = [{{ name = 'm1', flags = ['--feature-gates=LeaseCheckpoint=false'] }}]"
+    );
+    std::fs::write(out.join("b.toml"), without.replace("'a'", "'b'")).unwrap();
+    // Returns whether the unknown gate was tested, and what the flipped run did not check.
+    let job = |arguments: &str, announcement: &str| {
+        let printed = expect(
+            &gauntlet,
+            &format!("ci {arguments} --store ./etcd --runs 2"),
+            0,
+        );
+        let line = format!("{announcement}: the feature gate LeaseCheckpointUnknown.");
+        assert!(printed.contains(&line), "{printed}");
+        let results = text(&out.join("runs/results.json"));
+        let results: serde_json::Value = serde_json::from_str(&results).unwrap();
+        let runs = results["cells"][0]["runs"].as_array().unwrap();
+        let flipped = runs.iter().find(|run| run["gates"].is_array()).unwrap();
+        let command = flipped["command"].as_str().unwrap();
+        assert!(command.contains(" --etcd-arg=--feature-gates=FastLeaseKeepAlive=false"));
+        let is_tested = results["stores"][0]["unknown"][0]["tested"] == true;
+        assert_eq!(command.contains("LeaseCheckpointUnknown=true"), is_tested);
+        (is_tested, flipped["not_checked"].to_string())
+    };
+    let needed = "--etcd-arg=--feature-gates=LeaseCheckpoint=true";
+    assert!(job(&format!("a.toml {needed}"), "To be tested").0);
+    assert!(!job("a.toml", "Not covered").0);
+    // A member's own flag overrides the job's.
+    let (is_tested, not_checked) = job(&format!("b.toml {needed}"), "To be tested");
+    assert!(
+        !is_tested && not_checked.contains("LeaseCheckpointUnknown=true (members do not start"),
+        "{not_checked}"
+    );
+}
+
+#[test]
+fn a_hunts_requests_keep_the_flags_of_its_command() {
+    let gauntlet = Gauntlet::new();
+    let out = gauntlet.out.path();
+    let requests = "{\"members\":1,\"clients\":1}\n{\"call\":\"Maintenance/Status\"}";
+    std::fs::write(out.join("requests.jsonl"), requests).unwrap();
+    let replay = "hunt --store embedded --replay requests.jsonl --etcd-arg";
+    let flag = "--quota-backend-bytes=123456789";
+    expect(&gauntlet, &format!("{replay}={flag}"), 0);
+    for file in ["plan.toml", "requests.jsonl"] {
+        assert!(
+            text(&out.join("hunt/replays/latest").join(file)).contains(flag),
+            "{file}"
+        );
+    }
+    expect(&gauntlet, &format!("{replay}=--no-such-flag"), 64);
 }

@@ -69,6 +69,9 @@ fn surprise(suite: &Suite, cell: &Cell) -> String {
     if !more.is_empty() {
         let _ = writeln!(text, "{more}\n");
     }
+    if let Some(gates) = run.describe_gates() {
+        let _ = writeln!(text, "{}\n", escape(&gates));
+    }
     if let Some(command) = &suite.command_for(cell) {
         let _ = writeln!(text, "{}", code_block(command));
     }

@@ -11,6 +11,7 @@ pub(crate) mod page;
 mod reproduce;
 pub(crate) mod rows;
 mod text;
+mod unknown;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,10 +27,11 @@ pub use page::html;
 #[doc(hidden)]
 pub use text::known_bugs_text;
 pub use text::text;
+pub use unknown::{PartKind, UnknownPart};
 
 /// The format version of `results.json`. Readers reject a newer `major` and ignore unknown fields.
 pub const MAJOR: u32 = 1;
-pub const MINOR: u32 = 5;
+pub const MINOR: u32 = 6;
 
 /// A suite of runs: `results.json`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -108,7 +110,7 @@ impl Problem {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Store {
     /// The store as passed on the command line: `etcd@3.5.36`.
     pub spec: String,
@@ -116,6 +118,12 @@ pub struct Store {
     pub name: String,
     /// The store's short name for column headings: `3.5.36`.
     pub short: String,
+    /// The `--etcd-arg` flags that its members got.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub etcd_args: Vec<String>,
+    /// What the build has that gauntlet does not know, ordered by kind.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unknown: Vec<UnknownPart>,
 }
 
 /// A bug planted in the embedded store to verify that gauntlet detects it.
@@ -164,6 +172,9 @@ pub struct Run {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub not_checked: Vec<String>,
     pub time_to_verdict_ms: u64,
+    /// The feature gates that the suite flipped in this run, such as `NonBlockingDefrag=false`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub gates: Vec<String>,
     /// The ID of the bug that was planted in the store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub planted: Option<String>,
@@ -184,6 +195,12 @@ impl Run {
     /// The summary of the run's new violation.
     fn violation(&self) -> Option<&Story> {
         self.story.as_ref().filter(|_| self.outcome == Outcome::New)
+    }
+
+    /// The sentence that names the flipped gates, if there are any.
+    fn describe_gates(&self) -> Option<String> {
+        let gates = checker::history::words::and(self.gates.iter().map(String::as_str));
+        (!self.gates.is_empty()).then(|| format!("This run had {gates}."))
     }
 
     /// The line that names the violated guarantees. Empty if there are none.

@@ -46,6 +46,9 @@ pub fn html(suite: &Suite) -> String {
             @for cells in surprises_by_bug(suite) { (surprise(suite, cells[0], &cells[1..])) }
             (known_bugs(suite))
             @for exit in rows::allowed_exits(suite) { p.note { "Allowed exit in " (exit) } }
+            @for lines in suite.stores.iter().map(|store| store.describe_unknown()) {
+                @if !lines.is_empty() { p.note { (lines.concat()) } }
+            }
             (not_covered(suite))
             @if grids.is_empty() || !rows.is_empty() { (table(suite, &rows)) }
             @if suite.cells.iter().any(|cell| !cell.not_checked().is_empty()) {
@@ -147,6 +150,7 @@ fn surprise(suite: &Suite, cell: &Cell, alike: &[&Cell]) -> Markup {
                 @for frame in story.top_frames() { p.small { "in " code { (clip(&frame.to_string())) } } }
             }
             @if let Some(command) = &suite.command_for(cell) { (document::command(command)) }
+            @if let Some(gates) = run.describe_gates() { p { (gates) } }
             @if let Some(often) = cell.often() { p.small { "This happened in " (often) "." } }
             @if !alike.is_empty() {
                 details.names open {

@@ -105,6 +105,7 @@ fn add_cell(log: &mut Log, suite: &Suite, cell: &Cell, place: &str) {
         "Scenario",
         &format!("{} on {store}{}", cell.scenario, cell.how_often()),
     );
+    log.row("Gates", &run.gates.join(", "));
     if let Some(dir) = &run.dir {
         log.text
             .path_row("Report", &format!("{place}/{dir}/report.html"));

@@ -247,8 +247,13 @@ impl Combination {
 
     /// Whether [`Self::with_upgrade`] is another combination, and can run on an older release without failpoints.
     pub fn allows_upgrade(&self) -> bool {
+        !self.has_upgrade() && !self.tries_all_failpoints()
+    }
+
+    /// Whether it arms each failpoint of the build that is not a stage.
+    pub fn tries_all_failpoints(&self) -> bool {
         let mut nemeses = self.nemeses.iter();
-        !self.has_upgrade() && nemeses.all(|nemesis| !nemesis.depends_on_failpoints())
+        nemeses.any(|nemesis| nemesis.depends_on_failpoints())
     }
 
     pub(super) fn has_upgrade(&self) -> bool {

@@ -10,6 +10,8 @@ mod etcd_args;
 mod fit;
 #[cfg(test)]
 pub(crate) mod fixture;
+mod gates;
+mod unknown;
 mod variations;
 
 pub use deploy::CLUSTER_WIDE;
@@ -21,6 +23,7 @@ use semver::Version;
 pub(crate) use self::deployed::fit_topology;
 pub use self::deployed::{running_cluster, running_cluster_with_budget};
 pub use self::fit::{SHRINK_LEFT_OUT, enable_assertions, fit_flags};
+pub(crate) use self::gates::{gate_flags, gate_name};
 pub use self::variations::variations;
 use crate::cluster::{Program, Template, TemplateError, read_failpoints};
 

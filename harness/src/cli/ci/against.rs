@@ -8,7 +8,7 @@ use checker::verdict::Exit;
 use compare::{AcceptedDifferences, Options, Progress};
 use hunter::sequence::Sequence;
 use reports::suite::comparison::{DifferenceKind, Results};
-use reports::suite::{Problem, Suite};
+use reports::suite::{PartKind, Problem, Suite, UnknownPart};
 use runner::campaign::exit_code::{exit_of, store_error};
 use runner::campaign::suite::{ProgressDisplay, store as store_summary};
 use runner::campaign::upload::Uploader;
@@ -17,6 +17,7 @@ use runner::subject::{self, Subject};
 use runner::system::console::{causes, errln};
 use runner::system::signals;
 use runner::system::usage::usage;
+use scenarios::variation::Variation;
 use scenarios::workloads::is_workload;
 use scenarios::{Scenario, smoke};
 use triage::replay;
@@ -70,6 +71,12 @@ pub(super) fn main(
     }
     let [required, optional] = [required, optional].map(|scenarios| of_shard(scenarios, args));
     suite.stores = builds.iter().map(store_summary).collect();
+    suite.stores[0].unknown = builds[0].unknown_parts();
+    // Only the time that is left after the required scenarios goes to variations.
+    let will_test = |part: &UnknownPart| part.kind == PartKind::Gate && args.time.is_some();
+    for line in suite.stores[0].announce_unknown(will_test) {
+        errln!("{}", printable(&line));
+    }
     let options = Options {
         required: &required,
         runs: args
@@ -106,6 +113,10 @@ pub(super) fn main(
     let (comparison, problems) =
         compare::compare_and_save(builds, &options, progress_printer(&args.out), save)?;
     suite.problems = problems;
+    for part in &mut suite.stores[0].unknown {
+        let variation = Variation::of_gate(&part.name, true).name;
+        part.tested = comparison.coverage.variations.contains(&variation);
+    }
     suite.took_ms = millis(files.start.elapsed());
     let mut results = Results { suite, comparison };
     // A job that was cancelled may be killed during the uploads.

@@ -212,6 +212,7 @@ fn empty_suite(args: &Args, began: SystemTime) -> Suite {
         spec: spec.clone(),
         name: spec.clone(),
         short: spec.clone(),
+        ..Store::default()
     };
     Suite {
         major: suite::MAJOR,

@@ -8,6 +8,7 @@
 //! kept without the members' data directories, so that the artifact stays small. The nightly suite extends one of each
 //! scenario's ten runs to three minutes, and spends the last third of `--for` on its hunt.
 
+mod gates;
 mod recurrence;
 pub(crate) mod split;
 
@@ -18,7 +19,7 @@ use std::time::{Duration, Instant};
 use checker::history::words::printable;
 use checker::verdict::{Exit, Guarantee};
 use indicatif::{ProgressBar, ProgressState, ProgressStyle};
-use reports::suite::{self, Control, Outcome as Rating, Run, Store, Suite};
+use reports::suite::{self, Control, Outcome as Rating, PartKind, Run, Store, Suite, UnknownPart};
 use reports::{Story, focus, quoted};
 use scenarios::bugs::Bug;
 use scenarios::combination::Combination;
@@ -26,6 +27,7 @@ use scenarios::plan::{STAGES, StoreKind};
 use scenarios::storms::Storm;
 use scenarios::{Overrides, Scenario, bugs};
 
+use self::gates::{Flips, run_flipped};
 use self::recurrence::{Rate, Recurrence};
 use crate::campaign::combinations::Variation;
 use crate::campaign::exit_code::exit_of;
@@ -36,7 +38,7 @@ use crate::campaign::{Cell, Jobs, Outcome, PreparedRun, run, tidy};
 use crate::judging;
 use crate::run::progress::{log_interval, spinner};
 use crate::run::{Interrupted, remove_data};
-use crate::subject::{self, EMBEDDED, Subject};
+use crate::subject::{self, EMBEDDED, Subject, gate_name};
 use crate::system::console::{causes, errln};
 use crate::system::usage::usage;
 
@@ -103,6 +105,8 @@ struct Next<'a> {
     index: Option<usize>,
     /// Whether it repeats a run to measure a [`recurrence`].
     is_repeat: bool,
+    /// The feature gates to flip. After the run, those that were flipped.
+    gates: Vec<String>,
 }
 
 impl<'a> Next<'a> {
@@ -111,6 +115,7 @@ impl<'a> Next<'a> {
             cell,
             index,
             is_repeat: false,
+            gates: Vec::new(),
         }
     }
 }
@@ -139,15 +144,33 @@ impl<'a> Work<'a> {
             scenario: CONTROL.1.into(),
             ..Control::default()
         };
+        let flips = self
+            .subjects
+            .iter()
+            .map(|subject| Flips::of(subject, self.out));
+        let flips = flips.collect::<anyhow::Result<Vec<_>>>()?;
         let mut extra_runs = Vec::new();
+        // For each store, the most runs that any of its scenarios gets.
+        let mut most_runs = vec![if self.until.is_some() { u64::MAX } else { runs }; flips.len()];
         for (index, planned) in planned.iter().enumerate() {
             let scenario = planned.cell.scenario;
-            let needed = match (extra, Storm::of(scenario)) {
+            let mut needed = match (extra, Storm::of(scenario)) {
                 (Extra::RepeatStorms | Extra::CoverStages, Some(storm)) => storm.seeds,
                 (Extra::CoverStages, None) => runs_for_all_stages(scenario)?,
                 _ => runs,
             };
+            if matches!(extra, Extra::RepeatStorms | Extra::CoverStages) {
+                needed = needed.max(flips[planned.store].runs_needed(&scenario.name));
+            }
+            most_runs[planned.store] = needed.max(most_runs[planned.store]);
             extra_runs.extend((runs..needed).map(|number| (number, index)));
+        }
+        for (store, flips) in flips.iter().enumerate() {
+            self.announce_unknown(
+                store,
+                |gate| flips.has_gate(gate, most_runs[store]),
+                &planned,
+            );
         }
         self.board.all = runs * planned.len() as u64 + extra_runs.len() as u64;
 
@@ -161,7 +184,10 @@ impl<'a> Work<'a> {
             let seed = planned[index]
                 .variation
                 .shift(first_seed.wrapping_add(number));
-            Next::new(Some(index), planned[index].with_seed(seed))
+            Next {
+                gates: flips[planned[index].store].of_run(number).to_vec(),
+                ..Next::new(Some(index), planned[index].with_seed(seed))
+            }
         };
         let has_time = |time_ms: &u64| {
             let over = Instant::now() + Duration::from_millis(*time_ms);
@@ -212,8 +238,11 @@ impl<'a> Work<'a> {
             let again = !self.suite.control.caught && number < CONTROL_RUNS;
             let mut runs = Vec::from_iter(again.then(|| control(number)));
             for (index, cell) in self.suite.cells.iter().enumerate() {
-                if let Rating::Undecided | Rating::Absent = cell.outcome {
-                    runs.push(usual(cell.runs.len() as u64, index));
+                for (number, gates) in (cell.runs.len() as u64..).zip(gates_to_retry(cell)) {
+                    runs.push(Next {
+                        gates: gates.to_vec(),
+                        ..usual(number, index)
+                    });
                 }
             }
             self.board.all = self.board.finished + runs.len() as u64;
@@ -221,8 +250,9 @@ impl<'a> Work<'a> {
         }
         for _ in 0..recurrence::ROUNDS_MAX {
             let repetitions = self.repetitions().into_iter();
-            let repeat = |(index, seed): (usize, u64)| Next {
+            let repeat = |(index, seed, gates): (usize, u64, Vec<String>)| Next {
                 is_repeat: true,
+                gates,
                 ..Next::new(Some(index), planned[index].with_seed(seed))
             };
             let runs: Vec<_> = repetitions.map(repeat).collect();
@@ -236,6 +266,29 @@ impl<'a> Work<'a> {
             tidy(self.out, planned.variation.mixed.as_slice());
         }
         Ok(())
+    }
+
+    /// Notes and prints what a store has that gauntlet does not know.
+    fn announce_unknown(
+        &mut self,
+        store: usize,
+        will_flip: impl Fn(&str) -> bool,
+        planned: &[Planned<'_>],
+    ) {
+        let tries_failpoints = |planned: &Planned<'_>| {
+            planned.store == store
+                && Combination::of(planned.cell.scenario)
+                    .is_some_and(|combination| combination.tries_all_failpoints())
+        };
+        let will_test = |part: &UnknownPart| match part.kind {
+            PartKind::Gate => will_flip(&part.name),
+            PartKind::Failpoint => planned.iter().any(tries_failpoints),
+            PartKind::Rpc | PartKind::Field => false,
+        };
+        self.suite.stores[store].unknown = self.subjects[store].unknown_parts();
+        for line in self.suite.stores[store].announce_unknown(will_test) {
+            self.board.notice(&line);
+        }
     }
 
     /// How often each rare bug excuses a scenario on one of the user's own builds, with the index of that pair.
@@ -262,9 +315,9 @@ impl<'a> Work<'a> {
             .is_some_and(|plan| recurrence.bug.is_provoked_by(&plan))
     }
 
-    /// The pair and the seed of each run that is needed next to decide the rate of a rare bug. A job that fails anyway
+    /// The pair, the seed and the flipped gates of each run that is needed next to decide the rate of a rare bug. A job that fails anyway
     /// needs none.
-    fn repetitions(&self) -> Vec<(usize, u64)> {
+    fn repetitions(&self) -> Vec<(usize, u64, Vec<String>)> {
         let cells = &self.suite.cells;
         if self.suite.ended.is_some() || cells.iter().any(|cell| is_final_surprise(cell.outcome)) {
             return Vec::new();
@@ -275,7 +328,9 @@ impl<'a> Work<'a> {
                 Rate::Rare => {}
                 Rate::Frequent => return Vec::new(),
                 Rate::Undecided(needed) => {
-                    let count = counts.entry((index, recurrence.seed)).or_default();
+                    let count = counts
+                        .entry((index, recurrence.seed, recurrence.gates))
+                        .or_default();
                     *count = needed.max(*count);
                 }
             }
@@ -378,10 +433,9 @@ impl<'a> Work<'a> {
         can_repeat: &std::cell::Cell<bool>,
         save: &mut dyn FnMut(&Suite),
     ) -> anyhow::Result<()> {
-        let execute = |next: &mut Next<'_>| outcome_of(&next.cell, next.is_repeat);
-        let end = run(jobs, self.out, runs, execute, |next, outcome| {
+        let end = run(jobs, self.out, runs, outcome_of, |next, outcome| {
             match next.index {
-                Some(index) => self.record(index, &next.cell, outcome, save)?,
+                Some(index) => self.record(index, &next, outcome, save)?,
                 None => record_control(outcome, &mut self.suite.control)?,
             }
             self.uploader.retry_if_due();
@@ -402,11 +456,14 @@ impl<'a> Work<'a> {
     fn record(
         &mut self,
         index: usize,
-        executed: &Cell<'_>,
+        next: &Next<'_>,
         mut outcome: Outcome,
         save: &mut dyn FnMut(&Suite),
     ) -> anyhow::Result<()> {
-        let mut run = to_result(&outcome, executed);
+        let executed = &next.cell;
+        let mut run = to_result(&outcome, next);
+        let store = &mut self.suite.stores[self.suite.cells[index].store];
+        note_tested(&mut store.unknown, &run, outcome.story.as_ref());
         let bugs = match &outcome.story {
             Some(story) if run.has_only_known_bugs() => story.bugs.as_slice(),
             _ => &[],
@@ -482,6 +539,42 @@ impl<'a> Work<'a> {
     }
 }
 
+/// The flipped gates of each further run that a scenario needs. A pass with other gates does not make up for an
+/// inconclusive run.
+fn gates_to_retry(cell: &suite::Cell) -> Vec<&[String]> {
+    if is_final_surprise(cell.outcome) {
+        return Vec::new();
+    }
+    let mut is_judged = BTreeMap::new();
+    for run in &cell.runs {
+        *is_judged.entry(&run.gates[..]).or_default() |= run.outcome != Rating::Undecided;
+    }
+    is_judged.retain(|_, is_judged: &mut bool| !*is_judged);
+    if is_judged.is_empty() && matches!(cell.outcome, Rating::Undecided | Rating::Absent) {
+        return vec![&[]];
+    }
+    is_judged.into_keys().collect()
+}
+
+/// Marks the unknown gates that a conclusive run flipped, and the unknown failpoints that it reached.
+fn note_tested(parts: &mut [UnknownPart], run: &Run, story: Option<&Story>) {
+    if matches!(
+        run.outcome,
+        Rating::Undecided | Rating::NotRun | Rating::Failed
+    ) {
+        return;
+    }
+    for part in parts {
+        part.tested |= match part.kind {
+            PartKind::Gate => run.gates.iter().any(|flip| gate_name(flip) == part.name),
+            PartKind::Failpoint => {
+                story.is_some_and(|story| story.guarantees.reached.contains(&part.name))
+            }
+            PartKind::Rpc | PartKind::Field => false,
+        };
+    }
+}
+
 fn vary_combinations(planned: &mut [Planned<'_>]) -> Result<(), scenarios::Error> {
     let mut can_mix = BTreeMap::new();
     for planned in planned {
@@ -546,10 +639,11 @@ impl Planned<'_> {
 }
 
 /// Runs one scenario on one store. Every error except an interruption by a signal becomes an outcome.
-fn outcome_of(cell: &Cell<'_>, is_repeat: bool) -> anyhow::Result<Outcome> {
+fn outcome_of(next: &mut Next<'_>) -> anyhow::Result<Outcome> {
+    let cell = &mut next.cell;
     let _running = Running::start(&cell.scenario.name);
-    let outcome = cell.prepare().and_then(|mut ready| {
-        if is_repeat {
+    let outcome = run_flipped(cell, &mut next.gates, |mut ready| {
+        if next.is_repeat {
             ready
                 .plan
                 .omit_delays("the run repeats one that had a rare bug");
@@ -588,11 +682,17 @@ pub fn store(subject: &Subject) -> Store {
         StoreKind::Embedded => ("the embedded store".into(), pin.spec.clone()),
         StoreKind::Command => (pin.called(), pin.program().unwrap_or(pin.spec.clone())),
     };
-    let spec = pin.spec.clone();
-    Store { spec, name, short }
+    Store {
+        spec: pin.spec.clone(),
+        name,
+        short,
+        etcd_args: subject.etcd_args.clone(),
+        unknown: Vec::new(),
+    }
 }
 
-fn to_result(outcome: &Outcome, cell: &Cell<'_>) -> Run {
+fn to_result(outcome: &Outcome, next: &Next<'_>) -> Run {
+    let cell = &next.cell;
     let missing = &outcome.missing_bugs;
     let result = match outcome.exit() {
         Exit::Holds | Exit::Known if !missing.is_empty() => Rating::Absent,
@@ -644,6 +744,7 @@ fn to_result(outcome: &Outcome, cell: &Cell<'_>) -> Run {
             .collect(),
         time_to_verdict_ms: outcome.time_to_verdict_ms,
         command,
+        gates: next.gates.clone(),
         planted: cell.bug.map(str::to_owned),
         dir: None,
         story: outcome.story.clone().filter(|story| {
@@ -726,6 +827,34 @@ mod tests {
                 runs
             );
         }
+    }
+
+    #[test]
+    fn an_inconclusive_run_is_retried_with_its_own_gates() {
+        let retries = |defaults: &[&str], flipped: &[&str]| {
+            let run = |outcome: &&str, gates: &[&str]| {
+                let run = serde_json::json!({"seed": "1", "outcome": outcome, "exit": 0, "summary": "", "time_to_verdict_ms": 0, "gates": gates});
+                serde_json::from_value(run).unwrap()
+            };
+            let mut runs: Vec<Run> = defaults.iter().map(|outcome| run(outcome, &[])).collect();
+            runs.extend(flipped.iter().map(|outcome| run(outcome, &["A=false"])));
+            let cell = suite::Cell {
+                scenario: String::new(),
+                title: String::new(),
+                store: 0,
+                outcome: suite::Cell::outcome_of(&runs),
+                bugs: Vec::new(),
+                runs,
+            };
+            let gates = gates_to_retry(&cell).into_iter();
+            gates.map(|gates| gates.concat()).collect::<Vec<_>>()
+        };
+        assert_eq!(retries(&["kept"], &["undecided"]), ["A=false"]);
+        assert_eq!(retries(&["undecided"], &["kept"]), [""]);
+        assert_eq!(retries(&["undecided"], &["undecided"]), ["", "A=false"]);
+        assert_eq!(retries(&["absent"], &[]), [""]);
+        assert!(retries(&["kept"], &["undecided", "kept"]).is_empty());
+        assert!(retries(&["new"], &["undecided"]).is_empty());
     }
 
     #[test]

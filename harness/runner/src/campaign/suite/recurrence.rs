@@ -2,7 +2,7 @@
 //!
 //! A regression can leave the same evidence as a race in the same code. Only the rate then tells them apart, so a job on
 //! the user's own build repeats the first run that had the failure, until enough repeats have had it or have lacked it. They have
-//! its seed, and so its cluster, victims and traffic. They have no delays, which would provoke the race.
+//! its seed and gates, and so its cluster, victims and traffic. They have no delays, which would provoke the race.
 
 use reports::suite::{Cell, Outcome, Run};
 use scenarios::bugs::{self, Bug};
@@ -20,6 +20,7 @@ pub(super) const ROUNDS_MAX: usize = FAILURES_MIN + PASSES_MIN - 2;
 pub(super) struct Recurrence {
     pub(super) bug: &'static Bug,
     pub(super) seed: u64,
+    pub(super) gates: Vec<String>,
     failures: usize,
     passes: usize,
 }
@@ -37,13 +38,18 @@ impl Recurrence {
     pub(super) fn all_of(cell: &Cell) -> Vec<Self> {
         let of_bug = |bug| {
             let first = cell.runs.iter().find(|run| is_excused_by(run, bug))?;
-            let same_plan = || cell.runs.iter().filter(|run| run.seed == first.seed);
+            let same_plan = || {
+                cell.runs
+                    .iter()
+                    .filter(|run| run.seed == first.seed && run.gates == first.gates)
+            };
             let failures = same_plan().filter(|run| is_excused_by(run, bug)).count();
             let conclusive = same_plan()
                 .filter(|run| run.outcome == Outcome::Passed || run.has_only_known_bugs());
             Some(Self {
                 bug,
                 seed: first.seed.parse().ok()?,
+                gates: first.gates.clone(),
                 failures,
                 passes: conclusive.count() - failures,
             })
