@@ -236,7 +236,7 @@ fn plan_of_a_newer_major_version_is_rejected() {
         .replace("\nmajor = 1\n", "\nmajor = 2\n");
     assert_eq!(
         Plan::from_toml("plan.toml", &text).unwrap_err().to_string(),
-        "plan.toml:2:9: this plan has format version 2.15; this build reads versions up to 1.x"
+        "plan.toml:2:9: this plan has format version 2.16; this build reads versions up to 1.x"
     );
 }
 
