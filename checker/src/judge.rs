@@ -290,7 +290,10 @@ fn judge_reports(
             violations: own
                 .map(|(violation, ruling)| (violation.finding, ruling))
                 .collect(),
-            is_required: options.tests.contains(&guarantee) && !is_tested_elsewhere(run, guarantee),
+            is_required: options.tests.contains(&guarantee)
+&& !is_tested_elsewhere(run, guarantee)
+// A stale anchor may be all that the scenario's expectations were about.
+&& (guarantee != Guarantee::Limits || run.stale_anchors().is_empty()),
             gap,
         })
     };

@@ -29,9 +29,51 @@ impl Pattern {
     }
 }
 
+/// A pattern for the paths of a system call.
+#[derive(Debug)]
+pub(crate) enum CallPattern {
+    Any(Pattern),
+    /// `FROM > TO`: the first and the second path, as of a rename.
+    Both(Pattern, Pattern),
+}
+
+impl CallPattern {
+    pub(crate) fn new(pattern: &str) -> Result<Self, Error> {
+        Ok(match pattern.split_once(" > ") {
+            Some((from, to)) => Self::Both(Pattern::new(from)?, Pattern::new(to)?),
+            None => Self::Any(Pattern::new(pattern)?),
+        })
+    }
+
+    /// The path that matches, or the second of two.
+    pub(crate) fn find<'p>(&self, paths: &'p [String]) -> Option<&'p String> {
+        match (self, paths) {
+            (Self::Any(pattern), _) => paths.iter().find(|path| pattern.matches(path.as_ref())),
+            (Self::Both(from, to), [first, second]) => {
+                (from.matches(first.as_ref()) && to.matches(second.as_ref())).then_some(second)
+            }
+            (Self::Both(..), _) => None,
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn two_patterns_tell_apart_the_renames_of_one_file() {
+        let install = CallPattern::new("*.snap.db > db").unwrap();
+        for (paths, expected) in [
+            (&["/s/7.snap.db", "/s/db"][..], Some("/s/db")),
+            (&["/s/tmp1", "/s/7.snap.db"], None),
+            (&["/s/db.tmp.1", "/s/db"], None),
+            (&["/s/7.snap.db"], None),
+        ] {
+            let paths: Vec<_> = paths.iter().map(ToString::to_string).collect();
+            assert_eq!(install.find(&paths).map(String::as_str), expected);
+        }
+    }
 
     #[test]
     fn plain_patterns_match_the_last_component() {

@@ -143,6 +143,7 @@ fn render<'s>(story: &'s Story, report: &str, again: &str, limits: &Limits) -> T
         _ => {}
     }
     write_steps(&mut text, story, limits);
+    text.list_row("Stale", &story.stale);
     let mut gaps = story.not_covered.clone();
     // A list drops what is in brackets, but these names are what a pass must show.
     for gap in gaps.extract_if(.., |gap| is_pass && gap.starts_with(UNREACHED_FAILPOINTS)) {

@@ -42,6 +42,7 @@ fn run(seed: u64, outcome: Outcome) -> Run {
         },
         missing: Vec::new(),
         unchecked_limits: false,
+        stale: Vec::new(),
         not_checked: Vec::new(),
         time_to_verdict_ms: 4000,
         gates: Vec::new(),
@@ -463,4 +464,25 @@ fn every_known_bug_has_its_title_and_report() {
             assert!(rendered.contains(part), "{part}: {rendered}");
         }
     }
+}
+
+#[test]
+fn a_stale_anchor_is_named_once_and_fails_only_a_strict_suite() {
+    let mut cells = ["apply-crash", "states-put"].map(|name| cell(name, 0, &[Outcome::Passed; 2]));
+    for run in cells.iter_mut().flat_map(|cell| &mut cell.runs) {
+        run.stale = vec!["mvcc.Put (is not in the binary)".into()];
+    }
+    let mut suite = suite(cells.into());
+    suite.stores.truncate(1);
+    assert_eq!(suite.exit_code(false).code(), 0);
+    assert_eq!(suite.exit_code(true).code(), 2);
+    suite.exit = 0;
+    let summary = reports::suite::text(&suite, "runs");
+    assert!(
+        summary.contains("4 runs, with 1 stale anchor."),
+        "{summary}"
+    );
+    assert!(summary.contains("Stale        mvcc.Put"), "{summary}");
+    let sentence = "mvcc.Put (is not in the binary), in apply-crash, states-put";
+    assert!(reports::suite::html(&suite).contains(sentence));
 }

@@ -8,7 +8,7 @@ use crate::bugs::{self, Severity};
 use crate::recovery;
 use crate::storms::Storm;
 
-pub const CORE: [&str; 16] = [
+pub const CORE: [&str; 17] = [
     "steady",
     "random-kills",
     "partitions",
@@ -25,6 +25,7 @@ pub const CORE: [&str; 16] = [
     "reconfig-learner",
     "corrupt-periodic",
     recovery::NAME,
+    recovery::DEFRAG_WINDOW,
 ];
 
 pub fn contains(name: &str) -> bool {

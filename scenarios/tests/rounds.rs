@@ -71,6 +71,7 @@ fn every_scenario_has_a_plan_for_ten_minutes() {
             "recovery-eager",
             "recovery-alone",
             "recovery-extended",
+            "defrag-window",
             "storm-auth",
         ]
     );

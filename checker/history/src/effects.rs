@@ -131,6 +131,14 @@ pub enum EffectKind {
     LeftOut {
         part: String,
     },
+    /// The run went on without an anchor: something of etcd's internals that this build lacks or did not reach. The member is
+    /// empty.
+    StaleAnchor {
+        /// Its name, such as `the metric etcd_server_has_leader`.
+        anchor: String,
+        /// Completes the sentence, as in `is not exported`.
+        why: String,
+    },
 
     /// An effect of a newer format.
     #[serde(other)]

@@ -29,7 +29,7 @@ pub use catalog::{GROWTH, describe, names};
 pub use health::HEALTH_PATHS;
 pub use measurement::{Measurement, Measurements, Tolerance, Unit, Worse};
 pub use prometheus::{MetricSample, metric_samples, parse_metrics};
-pub use resources::{HTTP_PATHS, is_resource_family, is_settled};
+pub use resources::{HTTP_PATHS, is_resource_family, is_settled, metric_anchor};
 pub use segments::{MemberUsage, SegmentSummary, segment_number, segment_start};
 pub use timeline::{Bucket, Latency, Timeline};
 pub use totals::Totals;

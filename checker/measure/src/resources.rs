@@ -12,6 +12,7 @@ use checker::history::{ObservationRecord, Phase, ResourceSample};
 use checker::run::Run;
 
 use crate::catalog::GROWTH;
+use crate::limits::Limit;
 use crate::readings::Readings;
 use crate::windows::{Interval, Window, Windows};
 
@@ -67,6 +68,20 @@ pub fn is_settled(sample: &ResourceSample) -> bool {
 /// Whether a resource is read from this family of `/metrics`.
 pub fn is_resource_family(family: &str) -> bool {
     FROM_METRICS.iter().any(|(_, source)| *source == family)
+}
+
+/// The name of a metric among a run's stale anchors.
+pub fn metric_anchor(family: &str) -> String {
+    format!("the metric {family}")
+}
+
+impl Limit {
+    /// The family of `/metrics` from which the limited resource is read, if any.
+    pub fn metric(&self) -> Option<&'static str> {
+        let resource = self.measure.as_deref()?.trim_end_matches(GROWTH);
+        let (_, family) = FROM_METRICS.iter().find(|(name, _)| *name == resource)?;
+        Some(family)
+    }
 }
 
 fn all_samples<'a>(run: &Run<'a>) -> impl Iterator<Item = &'a ResourceSample> {

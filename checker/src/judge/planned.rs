@@ -38,6 +38,8 @@ struct StepResults {
     noted: BTreeSet<usize>,
     failed: BTreeMap<usize, String>,
     first_failure: Circumstances,
+    /// What was skipped before any step had failed, and what was skipped later.
+    skipped_first: Vec<Finding>,
     skipped: Vec<Finding>,
     early_ends: Vec<Finding>,
     /// The step indexes of each round (repetition of the scenario's steps) that started and is over.
@@ -73,6 +75,8 @@ impl StepResults {
                 );
                 let findings = if is_end {
                     &mut results.early_ends
+                } else if results.failed.is_empty() {
+                    &mut results.skipped_first
                 } else {
                     &mut results.skipped
                 };
@@ -213,8 +217,9 @@ pub(super) fn missing(run: &Run<'_>) -> Vec<Finding> {
     progress.failed_steps += unplanned.len();
     progress.failures.extend(unplanned.into_values());
 
-    // An early end names the cause of a failed step, which in turn may be why a fault was never hit.
+    // Causes precede their consequences.
     let mut missing = results.early_ends;
+    missing.extend(results.skipped_first);
     if let Some(mut finding) = progress.failure_finding() {
         finding.facts.circumstances = results.first_failure;
         missing.push(finding);

@@ -74,8 +74,8 @@ use hashbrown::HashMap;
 use serde::{Deserialize, Serialize};
 
 use crate::history::{
-    Asked, AuthRequest, ClientEvent, Effect, HeldThread, LogLine, ObservationRecord, Phase,
-    ProcessEvent, ProcessEventKind, Purpose, Request, Response, StartState, parse_duration,
+    Asked, AuthRequest, ClientEvent, Effect, EffectKind, HeldThread, LogLine, ObservationRecord,
+    Phase, ProcessEvent, ProcessEventKind, Purpose, Request, Response, StartState, parse_duration,
 };
 use crate::verdict::Finding;
 
@@ -360,6 +360,19 @@ impl<'a> Run<'a> {
             return released::unchecked_steps(&self.recorded.faults.list, self.segment_start());
         }
         steps
+    }
+
+    /// The stale anchors that this segment went on without, each with the reason.
+    pub fn stale_anchors(&self) -> BTreeMap<&'a str, &'a str> {
+        let observations = self.recorded.observations.list.iter();
+        let anchors = observations.filter_map(|record| match record {
+            ObservationRecord::Effect(Effect {
+                effect: EffectKind::StaleAnchor { anchor, why },
+                ..
+            }) => Some((anchor.as_str(), why.as_str())),
+            _ => None,
+        });
+        anchors.collect()
     }
 
     /// When a phase began; the first time if it did so more than once.

@@ -1,4 +1,4 @@
-//! Finds the numbers that a function uses, and replaces them in a process's memory. The file stays as it is.
+//! Finds a binary's texts, and the numbers that a function uses. Replaces numbers in a process's memory. The file stays as it is.
 
 use std::fs::File;
 use std::ops::Range;
@@ -33,6 +33,15 @@ impl Symbols {
             .iter()
             .filter_map(find)
             .collect()
+    }
+
+    /// Whether no string constant has this text. False if the binary's sections are unknown.
+    pub fn lacks_text(&self, text: &str) -> bool {
+        let texts = self.texts.get_or_init(|| {
+            let (_, bytes) = self.image.section(".rodata")?;
+            Some(String::from_utf8_lossy(bytes).into_owned())
+        });
+        texts.as_ref().is_some_and(|texts| !texts.contains(text))
     }
 
     /// Overwrites [constants](Self::constants) in a process that has not run yet.

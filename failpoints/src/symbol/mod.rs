@@ -30,7 +30,7 @@ use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, OnceLock, PoisonError};
 
 pub use changes::{FunctionChanges, References};
 pub use code::Returns;
@@ -76,6 +76,8 @@ pub struct Symbols {
     line_starts: Mutex<HashMap<u64, Vec<LineStart>>>,
     /// The synchronisation points that have been found, by module.
     sync_points: Mutex<HashMap<String, Vec<LineStart>>>,
+    /// The read-only data, which has the string constants.
+    texts: OnceLock<Option<String>>,
 }
 
 impl Symbols {
@@ -124,6 +126,7 @@ impl Symbols {
             matches: Mutex::default(),
             line_starts: Mutex::default(),
             sync_points: Mutex::default(),
+            texts: OnceLock::new(),
         })
     }
 

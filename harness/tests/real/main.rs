@@ -10,6 +10,7 @@ mod support;
 mod survey;
 
 mod against;
+mod anchors;
 mod armed;
 mod bad_input;
 mod builds;

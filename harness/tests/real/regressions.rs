@@ -12,7 +12,7 @@ use crate::support::{Gauntlet, text, write_script};
 const RETURN_ZERO: &[u8] = b"\x31\xc0\x31\xdb\x31\xc9\x31\xff\xc3";
 
 /// Writes `./etcd`, a copy of etcd 3.7.5 in which one function does nothing.
-fn write_build_without(gauntlet: &Gauntlet, function: &str) {
+pub(crate) fn write_build_without(gauntlet: &Gauntlet, function: &str) {
     let output = gauntlet.call(&["symbols", "etcd@3.7.5", function, "--json"]);
     let listing: Value = serde_json::from_slice(&output.stdout).unwrap();
     let entry = listing["matches"][0]["entry"].as_str().unwrap();
@@ -31,14 +31,14 @@ fn write_build_without(gauntlet: &Gauntlet, function: &str) {
 }
 
 /// Runs a job on `./etcd`. Returns its exit code, and its output on one line.
-fn job(gauntlet: &Gauntlet, arguments: &[&str]) -> (i32, String) {
+pub(crate) fn job(gauntlet: &Gauntlet, arguments: &[&str]) -> (i32, String) {
     let output = gauntlet.call(&[&["ci", "--store", "./etcd", "--seed", "11"], arguments].concat());
     let printed = String::from_utf8_lossy(&output.stdout);
     let words: Vec<_> = printed.split_whitespace().collect();
     (output.status.code().unwrap(), words.join(" "))
 }
 
-fn write_scenario(gauntlet: &Gauntlet, fields: &str) {
+pub(crate) fn write_scenario(gauntlet: &Gauntlet, fields: &str) {
     let scenario = format!("name = 'mine'\ntitle = 'Mine'\n{fields}");
     std::fs::write(gauntlet.out.path().join("mine.toml"), scenario).unwrap();
 }

@@ -80,6 +80,10 @@ pub(crate) fn describe_place(hit: &FaultSpan<'_>, arm: &Arm) -> String {
 
 fn place_with_preposition(hit: &FaultSpan<'_>, arm: &Arm) -> (&'static str, String) {
     let is_failpoint = arm.point.is_some() && hit.hit == Some(HitKind::Failpoint);
+    if let (Some(stage), Some(Place::Syscall { .. }), false) = (arm.stage(), &arm.at, is_failpoint)
+    {
+        return ("at", format!("the stage {}", stage.name));
+    }
     let (preposition, place) = match arm.at.as_ref().filter(|_| !is_failpoint) {
         Some(
             Place::Symbol {

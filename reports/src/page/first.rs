@@ -64,6 +64,9 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
             div.evidence { (evidence(recorded, story)) }
             div.rerun { (again(recorded, story)) }
             (steps(story))
+            @if !story.stale.is_empty() {
+                p.small { "Stale anchors: " (clip(&story.stale.join("; "))) "." }
+            }
             @if story.verdict == Verdict::Holds && !story.not_covered.is_empty() {
                 p.small { a href="#not-covered" { "Not covered" } ": " (clip(&fit_list(&story.not_covered, LINE))) "." }
             }

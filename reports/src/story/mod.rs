@@ -133,6 +133,9 @@ pub struct Story {
     /// All that the run did not cover: `not_checked`, and what it never exercised.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub not_covered: Vec<String>,
+    /// The stale anchors that the run went on without, each as `what (why)`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stale: Vec<String>,
     /// A sentence for each member that exited by itself, which a fault allowed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub allowed_exits: Vec<String>,
@@ -181,6 +184,7 @@ impl Story {
             requests: report.run.traffic().len() as u64,
             faults: crate::faults::count_landed_since(&recorded.faults, recorded.start),
             took: recorded.end,
+            stale: gaps::stale_anchors(report),
             ..Self::by_verdict(&plan, judgement)
         };
         story.guarantees.changed_release = plan

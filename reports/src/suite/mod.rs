@@ -15,6 +15,7 @@ mod unknown;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use checker::history::words::count;
 use checker::verdict::Exit;
 use serde::{Deserialize, Serialize};
 
@@ -171,6 +172,9 @@ pub struct Run {
     /// What the run did not cover: see [`Story::not_covered`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub not_checked: Vec<String>,
+    /// The stale anchors that the run went on without: see [`Story::stale`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stale: Vec<String>,
     pub time_to_verdict_ms: u64,
     /// The feature gates that the suite flipped in this run, such as `NonBlockingDefrag=false`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -408,6 +412,13 @@ impl Suite {
                 let text = format!("Every scenario was skipped on {}", store.name);
                 add(Exit::NothingRan, "untested store", &text);
             }
+        }
+        if strict && let stale @ 1.. = rows::stale_anchors(self).len() {
+            let text = format!(
+                "--strict is set, and the build has {}",
+                count(stale, "stale anchor")
+            );
+            add(Exit::Inconclusive, "stale anchors", &text);
         }
         if self.missed_control() {
             let Control {

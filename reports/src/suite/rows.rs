@@ -96,10 +96,14 @@ pub(crate) fn headline(suite: &Suite) -> (char, String, String) {
     } else {
         " and a hunt"
     };
+    let stale = match stale_anchors(suite).len() {
+        0 => String::new(),
+        stale => format!(", with {}", count(stale, "stale anchor")),
+    };
     (
         mark,
         result,
-        format!(" {preposition} {}{hunt}.", count(all, "run")),
+        format!(" {preposition} {}{hunt}{stale}.", count(all, "run")),
     )
 }
 
@@ -257,7 +261,25 @@ pub(crate) fn omissions(suite: &Suite) -> Vec<String> {
             let reasons = reasons(suite, outcome).into_iter();
             reasons.map(move |(why, names)| format!("{names} {}: {why}", outcome.words()))
         });
-    whole.chain(not_checked(unchecked_parts(suite))).collect()
+    let stale = stale_anchors(suite)
+        .into_iter()
+        .map(|anchor| format!("Stale: {anchor}."));
+    stale
+        .chain(whole)
+        .chain(not_checked(unchecked_parts(suite)))
+        .collect()
+}
+
+/// Each stale anchor once, with its reason and its scenarios.
+pub(super) fn stale_anchors(suite: &Suite) -> Vec<String> {
+    let pairs = suite.cells.iter().flat_map(|cell| {
+        let anchors = cell.runs.iter().flat_map(|run| &run.stale);
+        anchors.map(|anchor| (cell.scenario.as_str(), anchor.as_str()))
+    });
+    let groups = group_by_reason(pairs, NAMES_MAX).into_iter();
+    groups
+        .map(|(anchor, names)| format!("{anchor}, in {names}"))
+        .collect()
 }
 
 /// The first allowed exit of each scenario that passed with one.

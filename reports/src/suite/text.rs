@@ -16,6 +16,7 @@ pub fn text(suite: &Suite, place: &str) -> String {
         let exits = rows::allowed_exits(suite).into_iter();
         let exits: Vec<_> = exits.map(|exit| ("Allowed exit", exit)).collect();
         log.list(&exits);
+        log.text.list_row("Stale", &rows::stale_anchors(suite));
         log.finish(&rows::covered(suite), &rows::not_covered(suite), place);
     })
 }
@@ -125,7 +126,7 @@ fn add_known_bugs(log: &mut Log, suite: &Suite) {
     log.text.list_row("Known bugs", &names);
 }
 
-/// Describes each known bug that reproduced, and names its report. It precedes the summary, which must stay short.
+/// Describes each known bug that reproduced, with its report, and each stale anchor. It precedes the summary, which must stay short.
 #[doc(hidden)]
 pub fn known_bugs_text(suite: &Suite, place: &str) -> String {
     let mut text = Text::new(log::WIDTH);
@@ -138,6 +139,13 @@ pub fn known_bugs_text(suite: &Suite, place: &str) -> String {
             text.path_row("", &format!("{place}/{dir}/report.html"));
         }
         text.end();
+    }
+    // The summary has room for only a few.
+    for (index, anchor) in rows::stale_anchors(suite).iter().enumerate() {
+        if index == 0 {
+            text.line("Stale anchors, without which scenarios tested less:");
+        }
+        text.paragraph("  ", anchor);
     }
     // The summary names only the bugs of the first failure.
     for cell in suite.surprises().into_iter().skip(1) {

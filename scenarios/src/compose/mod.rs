@@ -30,7 +30,8 @@ pub(crate) use self::episodes::{Generator, InlineEpisode, inline_episodes};
 use self::rows::{COMMON_FIELDS, Content, is_for_readers, possible_weights};
 pub use self::rows::{Row, rows};
 use crate::check::cluster_fit;
-use crate::plan::{Operation, Plan, STAGES};
+use crate::plan::{Operation, Plan, STAGES, Stage};
+use crate::steps::stages::Site;
 use crate::stream::Stream;
 use crate::{Overrides, Scenario};
 
@@ -324,10 +325,14 @@ fn validate(text: &str) -> Option<Scenario> {
 /// Makes a composed scenario first arm a kill in the function of a stage.
 pub fn with_function_kill(composed: &str, seed: u64) -> String {
     // A function that needs a caller to be a stage also runs all the time elsewhere.
-    let stages = STAGES.iter().filter(|stage| stage.called_from.is_none());
-    let distinct: BTreeSet<&str> = stages
-        .filter_map(|stage| stage.symbol.first().copied())
-        .collect();
+    let function = |stage: &Stage| match stage.site {
+        Site::Function {
+            symbol,
+            called_from: None,
+        } => symbol.first().copied(),
+        Site::Function { .. } | Site::File { .. } => None,
+    };
+    let distinct: BTreeSet<&str> = STAGES.iter().filter_map(function).collect();
     let symbols: Vec<_> = distinct.into_iter().collect();
     let symbol = symbols[Stream::new(seed, "compose/kill").below(symbols.len() as u64) as usize];
     let step = format!(

@@ -23,6 +23,9 @@ use crate::{Error, Scenario};
 /// The scenario that the `smoke` suite has.
 pub const NAME: &str = "recovery";
 
+/// The variant in which the member is held in a defragmentation instead of being away. `smoke` has it too.
+pub const DEFRAG_WINDOW: &str = "defrag-window";
+
 const LAZY_COMMITS: &str = "--backend-batch-interval=1h";
 const EAGER_COMMITS: &str = "--backend-batch-limit=1";
 
@@ -37,6 +40,10 @@ const ABOUT: &str = "Each kind of state is set, changed and cleared while a memb
     index must be equal, no sync may be missing, and members must restart from the first and the last crash state of each \
     shape. See docs/crash-states.md.";
 
+const DEFRAG_WINDOW_ABOUT: &str = "A follower is held at a write to the copy of its database, while each kind of state is set, changed \
+    and cleared. A blocking defragmentation stalls the member there. A non-blocking one keeps applying entries, which must reach \
+    the copy. The member is then killed, so that it restarts from the copy, and all members are compared.";
+
 /// One of the scenarios.
 #[derive(Debug)]
 pub struct Recovery {
@@ -46,6 +53,8 @@ pub struct Recovery {
     commits_eagerly: bool,
     /// Whether it has the events that take long.
     is_extended: bool,
+    /// Whether the member is held in a defragmentation instead of being away.
+    holds_defragmentation: bool,
 }
 
 const DEFAULT: Recovery = Recovery {
@@ -54,9 +63,10 @@ const DEFAULT: Recovery = Recovery {
     has_peers: true,
     commits_eagerly: false,
     is_extended: false,
+    holds_defragmentation: false,
 };
 
-static VARIANTS: [Recovery; 4] = [
+static VARIANTS: [Recovery; 5] = [
     DEFAULT,
     Recovery {
         name: "recovery-eager",
@@ -74,6 +84,12 @@ static VARIANTS: [Recovery; 4] = [
         name: "recovery-extended",
         title: "Every kind of state changes, with TLS, expiry, downgrades, interrupted snapshots and two crashes",
         is_extended: true,
+        ..DEFAULT
+    },
+    Recovery {
+        name: DEFRAG_WINDOW,
+        title: "Every kind of state changes while a member defragments",
+        holds_defragmentation: true,
         ..DEFAULT
     },
 ];
@@ -169,9 +185,20 @@ impl Recovery {
         if self.is_extended {
             parts.extend([Part::Tls, Part::Downgrade]);
         }
+        if self.holds_defragmentation {
+            let unused = [
+                Part::Recording,
+                Part::SmallerSizes,
+                Part::Defragmentation,
+                Part::Partitions,
+            ];
+            parts.retain(|part| !unused.contains(part));
+        }
         for state in STATES {
             let is_possible = state.needs.is_none_or(|needed| parts.contains(&needed));
-            if is_possible && (self.is_extended || !state.is_extended) {
+            // A new member that starts would wait for the stalled one.
+            let is_slow = self.holds_defragmentation && state.needs == Some(Part::Peers);
+            if is_possible && !is_slow && (self.is_extended || !state.is_extended) {
                 parts.push(Part::State(state.name));
             }
         }
@@ -195,11 +222,21 @@ impl Recovery {
 
     fn text(&self, parts: &[Part]) -> String {
         let Self { name, title, .. } = self;
-        let steps = Script::new(self, parts).write();
+        let mut parts = parts.to_vec();
+        let (about, steps) = if self.holds_defragmentation {
+            // A blocking defragmentation would stall an only member.
+            parts.push(Part::Peers);
+            (
+                DEFRAG_WINDOW_ABOUT,
+                Script::new(self, &parts).write_defragmentations(),
+            )
+        } else {
+            (ABOUT, Script::new(self, &parts).write())
+        };
         let mut text = format!(
-            "name = \"{name}\"\ntitle = \"{title}\"\nabout = \"{ABOUT}\"\n\nstep = [\n{steps}]\n\n"
+            "name = \"{name}\"\ntitle = \"{title}\"\nabout = \"{about}\"\n\nstep = [\n{steps}]\n\n"
         );
-        text += &self.cluster_table(parts);
+        text += &self.cluster_table(&parts);
         let profile = if parts.contains(&Part::Auth) {
             text += "\n[auth.users]\nalice = [\"k/\"]\n";
             "auth"

@@ -68,14 +68,7 @@ impl<'a> Script<'a> {
 
     /// Returns the elements of the list `step`.
     pub(super) fn write(mut self) -> String {
-        self.comment("The state that the first absence changes and clears.");
-        self.step(r#"do = "clients_pause", when = { writes = 3, within = "40 s" }"#);
-        self.move_leader(LEADER);
-        for state in self.scheduled_together() {
-            self.steps(state.set, 1, LEADER);
-            self.steps(state.set, 2, LEADER);
-            self.steps(state.change, 1, LEADER);
-        }
+        self.set_first_state();
         for (index, absence) in SCHEDULE.into_iter().enumerate() {
             self.comment(&format!("Absence {}.", index + 1));
             self.absence(index, absence);
@@ -99,6 +92,56 @@ impl<'a> Script<'a> {
         self.step(&format!(r#"do = "rolling_restart", target = "{member}""#));
         self.compare();
         self.text
+    }
+
+    /// Like [`Self::write`], but the member defragments during the changes of each absence.
+    pub(super) fn write_defragmentations(mut self) -> String {
+        let hold = r#"
+            do = "arm", target = "$via", fault = "copy $n", stage = "during-copy", act = "hold", for = "120 s"
+            do = "defragment", target = "$via", background = true
+            do = "sleep", when = { hit = "copy $n" }"#;
+        let finish = r#"
+            do = "release", after = "100 ms", fault = "copy $n"
+            do = "wait_caught_up", after = "300 ms", target = "$via", timeout = "40 s"
+            do = "kill", target = "$via"
+            do = "restart", target = "$via""#;
+        self.set_first_state();
+        for index in 0..ABSENCES {
+            self.comment(&format!("Defragmentation {}.", index + 1));
+            self.set_brief(index, Phase::Clear);
+            self.wait_caught_up("all");
+            self.steps(hold, index + 1, ABSENT);
+            self.clear_brief(index, Phase::Clear);
+            self.change_states(index);
+            self.set_brief(index, Phase::Set);
+            self.steps(finish, index + 1, ABSENT);
+            self.compare();
+            self.clear_brief(index, Phase::Set);
+        }
+        self.text
+    }
+
+    fn set_first_state(&mut self) {
+        self.comment("The state that the first absence changes and clears.");
+        self.step(r#"do = "clients_pause", when = { writes = 3, within = "40 s" }"#);
+        self.move_leader(LEADER);
+        for state in self.scheduled_together() {
+            self.steps(state.set, 1, LEADER);
+            self.steps(state.set, 2, LEADER);
+            self.steps(state.change, 1, LEADER);
+        }
+    }
+
+    fn set_brief(&mut self, absence: usize, phase: Phase) {
+        for state in self.brief(absence, phase) {
+            self.steps(state.set, 0, LEADER);
+        }
+    }
+
+    fn clear_brief(&mut self, absence: usize, phase: Phase) {
+        for state in self.brief(absence, phase) {
+            self.steps(state.clear, 0, LEADER);
+        }
     }
 
     fn has(&self, part: Part) -> bool {
@@ -134,17 +177,13 @@ impl<'a> Script<'a> {
 
     fn absence(&mut self, index: usize, mut absence: Absence) {
         absence.is_down |= !self.has_partitions();
-        for state in self.brief(index, Phase::Clear) {
-            self.steps(state.set, 0, LEADER);
-        }
+        self.set_brief(index, Phase::Clear);
         if self.has(Part::Peers) {
             self.wait_caught_up("all");
             let action = if absence.is_down { "kill" } else { "cut" };
             self.step(&format!(r#"do = "{action}", target = "{ABSENT}""#));
         }
-        for state in self.brief(index, Phase::Clear) {
-            self.steps(state.clear, 0, LEADER);
-        }
+        self.clear_brief(index, Phase::Clear);
         // A new member's snapshot would keep the leader from discarding these entries, so they come first.
         if absence.is_long {
             self.puts(self.variant.snapshot_count() + CATCH_UP_ENTRIES + 1);
@@ -153,9 +192,7 @@ impl<'a> Script<'a> {
         if !absence.is_long {
             self.defragment("all");
         }
-        for state in self.brief(index, Phase::Set) {
-            self.steps(state.set, 0, LEADER);
-        }
+        self.set_brief(index, Phase::Set);
         if self.has(Part::Peers) {
             self.bring_back(absence);
             self.compare();

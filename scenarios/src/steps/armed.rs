@@ -16,6 +16,9 @@ pub struct Arm {
     /// The name by which other steps refer to the fault.
     pub fault: String,
     pub target: Target,
+    /// The name of the stage that the location was taken from, since two stages can have the same.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stage: Option<String>,
     /// The function or system call at which the fault fires. This works without failpoint support.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<Place>,
@@ -50,7 +53,7 @@ pub enum Place {
         /// The names of the system calls to match.
         call: Vec<String>,
         /// Match only system calls on a path that matches this pattern, in which `*` is a wildcard. A pattern without a
-        /// `/` applies to the path's last component.
+        /// `/` applies to the path's last component. `FROM > TO` matches the two paths of a rename.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         path: Option<String>,
         edge: Edge,
@@ -85,19 +88,20 @@ impl Arm {
             None => place(f),
         };
         let act = f.kind("act", &ACTS);
-        let hit = f.count("hit", 1..=1_000_000, stage.map_or(1, |stage| stage.hit));
+        let hit = f.count("hit", 1..=1_000_000, stage.map_or(1, Stage::hit));
         // By default, `skip` and `report` fire on every hit, and the others once.
         let always = matches!(act, Some("skip" | "report"));
         let times = f.count("times", 0..=1_000_000, u64::from(!always));
         let called_from = f
             .optional("called_from")
-            .or_else(|| stage?.called_from.map(str::to_owned));
+            .or_else(|| stage?.site.called_from().map(str::to_owned));
         if called_from.is_some() && at.is_none() {
             f.problem("\"called_from\" requires \"symbol\" or \"call\"");
         }
         let arm = Self {
             fault,
             target,
+            stage: stage.map(|stage| stage.name.to_owned()),
             at,
             point,
             hit,
@@ -175,6 +179,27 @@ impl Arm {
                     store.spec
                 ))
             }
+        }
+    }
+}
+
+impl Arm {
+    /// Names the location at which the fault is injected, such as `pwrite64 on db.tmp*`.
+    pub fn describe_location(&self, binding: Binding<'_>) -> String {
+        let mut text = match binding {
+            Binding::Point(point) => format!("the failpoint {point}"),
+            Binding::Place(Place::Symbol { symbol, .. }) => symbol.join(" or "),
+            Binding::Place(Place::Syscall { call, path, .. }) => {
+                let path = path.as_ref().map(|path| format!(" on {path}"));
+                call.join(" or ") + &path.unwrap_or_default()
+            }
+        };
+        if let (Binding::Place(_), Some(caller)) = (binding, &self.called_from) {
+            text += &format!(" called from {caller}");
+        }
+        match self.stage() {
+            Some(stage) => format!("the stage {} at {text}", stage.name),
+            None => text,
         }
     }
 }

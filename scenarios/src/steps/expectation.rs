@@ -267,6 +267,8 @@ pub enum Condition {
     Log { text: String },
     /// The member does not log this text during the step.
     NoLog { text: String },
+    /// The member's process has exited.
+    Exited,
 }
 
 /// The largest bound that a step may set on a metric. Prometheus's floating-point values are exact up to this number.
@@ -293,8 +295,11 @@ impl ExpectStep {
         }
         conditions.extend(f.optional("log").map(|text| Condition::Log { text }));
         conditions.extend(f.optional("no_log").map(|text| Condition::NoLog { text }));
+        if f.boolean("exited", false) {
+            conditions.push(Condition::Exited);
+        }
         if conditions.len() != 1 {
-            f.problem("name one condition; allowed: page, metric, log, no_log");
+            f.problem("name one condition; allowed: page, metric, log, no_log, exited");
         }
         let placeholder = Condition::Log { text: "?".into() };
         Self {

@@ -59,6 +59,15 @@ impl StorePin {
         self.kind != StoreKind::Embedded && release != Some(&self.version)
     }
 
+    /// Whether the store is an etcd whose internals may differ from those of the releases that gauntlet knows.
+    pub fn is_unknown_build(&self) -> bool {
+        let is_known = self.version.parse().is_ok_and(|version: semver::Version| {
+            let mut newest = crate::bugs::NEWEST.iter();
+            newest.any(|newest| newest.minor == version.minor && version <= *newest)
+        });
+        self.kind == StoreKind::Etcd && (self.is_own_build() || !is_known)
+    }
+
     /// The areas of the API in which the store must respond exactly as etcd does.
     pub fn conforming_areas(&self) -> &[ApiArea] {
         if self.is_started_directly() {

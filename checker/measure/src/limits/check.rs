@@ -32,6 +32,9 @@ pub const NOT_CHECKED: &str = "not checked: ";
 /// The reason for skipping an expectation after a step has failed or an expectation was not met.
 pub const AFTER_FAILURE: &str = checker::judge::AFTER_FAILURE;
 
+/// The reason for skipping a limit or an expectation that relies on a stale anchor.
+pub const STALE: &str = "an anchor is stale";
+
 const CUT_SHORT: &str = "a segment ended while the step was measured";
 
 /// Measured durations that cannot exceed the length of the period for which a step is measured.
@@ -141,8 +144,14 @@ fn evaluate(run: &Run<'_>, settings: &Settings<'_>, earlier: &Totals) -> LimitCh
 
     let samples = resources::samples(run);
     let evidence = Evidence::new(&readings, &windows.steps, &samples, &logs);
+    let stale = run.stale_anchors();
     for (position, limit) in settings.applicable().enumerate() {
-        checker.check_limit(position, limit, &evidence.cases(limit));
+        let anchor = limit.metric().map(resources::metric_anchor);
+        if anchor.is_some_and(|anchor| stale.contains_key(anchor.as_str())) {
+            checker.coverage.add_gap(Gap::NotExposed, 1, "limit", STALE);
+        } else {
+            checker.check_limit(position, limit, &evidence.cases(limit));
+        }
     }
     if !checker.is_sealed {
         let skipped = settings.limits.len() - settings.applicable().count();

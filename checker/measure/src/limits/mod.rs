@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 
 pub use self::bound::Bound;
 pub use self::check::{
-    AFTER_FAILURE, NOT_CHECKED, Settings, are_met_at_rest, check, check_after, reason_not_checked,
+    AFTER_FAILURE, NOT_CHECKED, STALE, Settings, are_met_at_rest, check, check_after,
+    reason_not_checked,
 };
 pub(crate) use self::check::{is_complete, step_limits_after};
 use crate::catalog::{self, Members, Period};

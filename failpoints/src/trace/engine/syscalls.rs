@@ -70,7 +70,7 @@ impl Tracee {
         for (id, armed) in matching {
             let path = match &armed.pattern {
                 None => paths.first(),
-                Some(pattern) => match paths.iter().find(|path| pattern.matches(path.as_ref())) {
+                Some(pattern) => match pattern.find(&paths) {
                     None => continue,
                     found => found,
                 },

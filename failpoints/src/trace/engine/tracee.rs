@@ -13,7 +13,7 @@ use super::recorder::Recorder;
 use super::thread::Thread;
 use super::{paths, thread};
 use crate::helper::{Message, Request};
-use crate::pattern::Pattern;
+use crate::pattern::CallPattern;
 use crate::recording::monotonic_ns;
 use crate::trace::wire::{Notice, OriginalBytes, Rejection, TracerRequest};
 use crate::trace::{Act, Arm, ArmId, Delays, Edge, Event, Point, ReleasedBy};
@@ -30,7 +30,7 @@ pub(super) struct ArmedFault {
     pub(super) matched: u64,
     pub(super) acted: u64,
     pub(super) calls: BTreeSet<u64>,
-    pub(super) pattern: Option<Pattern>,
+    pub(super) pattern: Option<CallPattern>,
     /// The file descriptor of a write that this fault shortened. The next write to it fails or kills the process.
     pub(super) cut: Option<u64>,
     /// If set, this decides which breakpoints are set and which hits are held.
@@ -377,7 +377,7 @@ fn prepare(arm: Arm) -> Result<ArmedFault, String> {
         }
         Point::Syscall { calls, path, at } => {
             armed.calls = paths::numbers(calls)?;
-            let pattern = path.as_deref().map(Pattern::new).transpose();
+            let pattern = path.as_deref().map(CallPattern::new).transpose();
             armed.pattern = pattern.map_err(|e| format!("path: {e}"))?;
             paths::check(&armed.arm.act, calls, *at)?;
         }

@@ -298,6 +298,7 @@ impl HuntRunner {
             typed: false,
             private: false,
             first_port: None,
+            allows_stale: false,
         }
     }
 

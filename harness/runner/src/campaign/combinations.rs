@@ -13,7 +13,7 @@ use scenarios::swarm::{CHOICES, Choice, Swarm};
 
 use super::parts::prepare_fitting;
 use super::{Cell, PreparedRun};
-use crate::cluster::{can_arm_stage, failpoints_of};
+use crate::cluster::{absent_location, can_arm_stage, failpoints_of};
 use crate::subject;
 use crate::system::capability::Capability;
 use crate::system::console::errln;
@@ -37,8 +37,11 @@ impl Cell<'_> {
         let programs = || std::iter::once(&options.program).chain(options.swaps.values());
         let has_stage = |stage: &Stage| {
             let kill = stage.kill();
-            programs()
-                .all(|program| can_arm_stage(&kill, store, &program.binary, &options.launcher))
+            // A stale stage stays in the plan, so that the run reports it.
+            programs().all(|program| {
+                can_arm_stage(&kill, store, &program.binary, &options.launcher)
+                    || absent_location(&kill, store, &program.binary).is_some()
+            })
         };
         let mut failpoints = failpoints_of(store, &options.program.binary);
         for program in options.swaps.values() {

@@ -328,6 +328,7 @@ impl PreparedRun {
                 typed: true,
                 private: false,
                 first_port: None,
+                allows_stale: false,
             },
         })
     }

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use failpoints::gofail::{Gofail, endpoint};
-use scenarios::plan::{Arm, Binding, StoreKind, StorePin};
+use scenarios::plan::{Arm, Binding, Place, StoreKind, StorePin};
 
 use super::launcher::launcher;
 use super::{functions, hold_time};
@@ -57,9 +57,12 @@ pub(crate) fn bind<'a>(
     binary: &Path,
 ) -> Result<Binding<'a>, String> {
     let binding = arm.binding_among(store, &failpoints_of(store, binary))?;
-    if let (Binding::Point(_), Some(place)) = (binding, &arm.at)
-        && total_sleep(arm) > Some(SLEEP_MAX)
-        && store.kind == StoreKind::Etcd
+    let (Binding::Point(_), Some(place), StoreKind::Etcd) = (binding, &arm.at, store.kind) else {
+        return Ok(binding);
+    };
+    // A stage's failpoint may be on a path that the build no longer takes, unlike its file operation.
+    let is_file_stage = matches!(place, Place::Syscall { .. }) && arm.stage().is_some();
+    if (is_file_stage || total_sleep(arm) > Some(SLEEP_MAX))
         && functions::find_functions(arm, binary).is_ok()
         && Capability::Symbols.probe_once(&launcher()).is_ok()
     {

@@ -7,8 +7,9 @@ use std::time::SystemTime;
 use failpoints::symbol::{Function, SymbolError, Symbols};
 use scenarios::plan::{Action, Arm, Binding, Edge, Place, Plan, StoreKind};
 
-use super::bind;
 use super::delays::find_sites;
+use super::stages::is_etcd;
+use super::{absent_location, bind};
 
 /// Maximum number of cached binaries. Each uses as much memory as the file's size.
 const CACHE_MAX: usize = 2;
@@ -70,10 +71,12 @@ pub fn check_faults(plan: &Plan, binary: &Path) -> Result<(), Unfit> {
     for (index, step) in steps {
         match &step.action {
             Action::Arm(arm) if arm.kill_stage().is_some() => {}
+            // The run reports it as stale.
+            Action::Arm(arm) if absent_location(arm, &plan.store, binary).is_some() => {}
             Action::Arm(arm) => {
                 check_fault(plan, arm, binary).map_err(|why| match arm.stage() {
                     Some(stage) => Unfit::Store(format!(
-                        "the store has neither a failpoint nor a function for the stage {}: {why}",
+                        "the store has no location for the stage {}: {why}",
                         stage.name
                     )),
                     None => Unfit::Store(why),
@@ -150,7 +153,11 @@ fn check_end(plan: &Plan, arm: &Arm, binary: &Path) -> Result<(), String> {
 fn check_fault(plan: &Plan, arm: &Arm, binary: &Path) -> Result<(), String> {
     let has_functions = match bind(arm, &plan.store, binary)? {
         Binding::Place(Place::Symbol { .. }) => true,
-        Binding::Place(Place::Syscall { .. }) => arm.called_from.is_some(),
+        Binding::Place(Place::Syscall { .. }) if arm.stage().is_some() && !is_etcd(&plan.store) => {
+            return Err("it does not have etcd's files".into());
+        }
+        // A wrapper's own system calls would not reach a stage.
+        Binding::Place(Place::Syscall { .. }) => arm.called_from.is_some() || arm.stage().is_some(),
         Binding::Point(_) => false,
     };
     // After a swap, members may run a different binary.

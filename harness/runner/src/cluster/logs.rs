@@ -253,6 +253,10 @@ const EFFECTS: [(&str, EffectKind); 13] = [
     ),
 ];
 
+pub(super) fn effect_messages() -> impl Iterator<Item = &'static str> {
+    EFFECTS.into_iter().map(|(message, _)| message)
+}
+
 /// Counts the revocations that have timed out at about the same time.
 #[derive(Default)]
 struct TimedOutRevocations {

@@ -8,6 +8,7 @@
 
 mod addresses;
 mod alone;
+mod anchors;
 mod binding;
 mod client_links;
 mod clocks;
@@ -78,6 +79,7 @@ use tokio::sync::{Mutex, watch};
 
 use self::addresses::{Addresses, Owner, admits_port};
 pub(crate) use self::alone::{ETCD_TIMING, LoneMember, LoneSetup};
+pub(crate) use self::anchors::{StaleAnchor, absent_location};
 pub(crate) use self::binding::{WAITING_GOROUTINES, bind, failpoints_of, read_failpoints};
 pub(crate) use self::client_links::ClientLinkFault;
 pub(crate) use self::database::has_valid_checksum;
@@ -131,6 +133,8 @@ pub struct Options {
     pub dir: PathBuf,
     /// The first port of a consecutive range to use. If `None`, free ports are chosen.
     pub first_port: Option<u16>,
+    /// Whether the run goes on without a stale anchor, and can pass.
+    pub tolerates_stale: bool,
 }
 
 #[derive(Clone)]

@@ -67,7 +67,7 @@ impl Point {
             fault: arm.fault.clone(),
             kills: arm.act.kills(),
             injected,
-            before: arm.hit - 1,
+            before: arm.point_hit() - 1,
             seen: 0,
             process: process.clone(),
             sender,
@@ -125,7 +125,7 @@ fn terms(arm: &Arm) -> anyhow::Result<Terms> {
             )
         }
     };
-    let before = match arm.hit - 1 {
+    let before = match arm.point_hit() - 1 {
         0 => String::new(),
         some => format!("{some}*off->"),
     };
@@ -312,6 +312,7 @@ mod tests {
         Arm {
             fault: "f".into(),
             target: Target::All,
+            stage: None,
             at: None,
             point: Some("raftBeforeSave".into()),
             hit,

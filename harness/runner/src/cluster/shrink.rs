@@ -15,69 +15,77 @@ use super::{Cluster, Program};
 
 const SECOND: u64 = 1_000_000_000;
 
-/// A description, the functions that use the number, its value in etcd, and its replacement. A binary in which a number
-/// is not found keeps it.
-const NUMBERS: [(&str, &[&str], u64, u64); 10] = [
-    (
-        "WAL segments to 16 KiB",
-        &["wal.(*WAL).Save"],
-        64_000_000,
-        16 << 10,
-    ),
-    (
-        "the purge interval to 50 ms",
-        &["(*EtcdServer).purgeFile"],
-        30 * SECOND,
-        SECOND / 20,
-    ),
-    (
-        "the pause of log compaction after a sent snapshot to 100 ms",
-        &["(*EtcdServer).sendMergedSnap.func*"],
-        30 * SECOND,
-        SECOND / 10,
-    ),
-    (
-        "the default catch-up entries to 30",
-        &["embed.NewConfig"],
-        5_000,
-        CATCH_UP_ENTRIES as u64,
-    ),
-    (
-        "defragmentation batches to 20 keys",
-        &["backend.(*backend).defrag"],
-        10_000,
-        20,
-    ),
-    (
-        "restore chunks to 10 keys",
-        &["mvcc.(*store).restore"],
-        10_000,
-        10,
-    ),
-    (
-        "the interval of lease checkpoints to 5 s",
-        &["lease.NewLessor", "lease.newLessor"],
-        300 * SECOND,
-        5 * SECOND,
-    ),
-    (
-        "the queue of a watch stream to 2 responses",
-        &["mvcc.(*watchableStore).NewWatchStream"],
-        128,
-        2,
-    ),
-    (
-        "the interval at which slow watchers catch up to 20 ms",
-        &["mvcc.(*watchableStore).syncWatchersLoop"],
-        SECOND / 10,
-        SECOND / 50,
-    ),
-    (
-        "the time after which a read index is requested again to 20 ms",
-        &["(*).requestCurrentIndex"],
-        SECOND / 2,
-        SECOND / 50,
-    ),
+struct Number {
+    /// Names the number and its replacement, as `WHAT to VALUE`.
+    description: &'static str,
+    /// The functions that use the number. Any of them may be missing.
+    functions: &'static [&'static str],
+    old: u64,
+    new: u64,
+}
+
+/// A binary in which a number is not found keeps it.
+const NUMBERS: [Number; 10] = [
+    Number {
+        description: "WAL segments to 16 KiB",
+        functions: &["wal.(*WAL).Save"],
+        old: 64_000_000,
+        new: 16 << 10,
+    },
+    Number {
+        description: "the purge interval to 50 ms",
+        functions: &["(*EtcdServer).purgeFile"],
+        old: 30 * SECOND,
+        new: SECOND / 20,
+    },
+    Number {
+        description: "the pause of log compaction after a sent snapshot to 100 ms",
+        functions: &["(*EtcdServer).sendMergedSnap.func*"],
+        old: 30 * SECOND,
+        new: SECOND / 10,
+    },
+    Number {
+        description: "the default catch-up entries to 30",
+        functions: &["embed.NewConfig"],
+        old: 5_000,
+        new: CATCH_UP_ENTRIES as u64,
+    },
+    Number {
+        description: "defragmentation batches to 20 keys",
+        functions: &["backend.(*backend).defrag*"],
+        old: 10_000,
+        new: 20,
+    },
+    Number {
+        description: "restore chunks to 10 keys",
+        functions: &["mvcc.(*store).restore"],
+        old: 10_000,
+        new: 10,
+    },
+    Number {
+        description: "the interval of lease checkpoints to 5 s",
+        functions: &["lease.NewLessor", "lease.newLessor"],
+        old: 300 * SECOND,
+        new: 5 * SECOND,
+    },
+    Number {
+        description: "the queue of a watch stream to 2 responses",
+        functions: &["mvcc.(*watchableStore).NewWatchStream"],
+        old: 128,
+        new: 2,
+    },
+    Number {
+        description: "the interval at which slow watchers catch up to 20 ms",
+        functions: &["mvcc.(*watchableStore).syncWatchersLoop"],
+        old: SECOND / 10,
+        new: SECOND / 50,
+    },
+    Number {
+        description: "the time after which a read index is requested again to 20 ms",
+        functions: &["(*).requestCurrentIndex"],
+        old: SECOND / 2,
+        new: SECOND / 50,
+    },
 ];
 
 /// An instruction may have a smaller number as the size of an object or a stack frame. So only variables with it are replaced.
@@ -92,21 +100,39 @@ pub(super) struct Shrinker {
     shrunk: Mutex<BTreeSet<&'static str>>,
 }
 
-fn find(symbols: &Symbols) -> Replacements {
-    let mut found = Vec::new();
-    for (what, patterns, old, new) in NUMBERS {
-        let functions = patterns
+impl Number {
+    /// The bytes of a binary that hold the number.
+    fn find(&self, symbols: &Symbols) -> Vec<Range<u64>> {
+        let functions = self
+            .functions
             .iter()
             .flat_map(|pattern| symbols.find_all(pattern));
+        let mut found = Vec::new();
         for function in functions {
-            let mut places = symbols.constants(function, old);
-            if old < IMMEDIATE_MIN {
+            let mut places = symbols.constants(function, self.old);
+            if self.old < IMMEDIATE_MIN {
                 places.retain(|bytes| !(function.entry..function.end).contains(&bytes.start));
             }
-            found.extend(places.into_iter().map(|bytes| (what, (bytes, new))));
+            found.extend(places);
         }
+        found
     }
-    found
+}
+
+fn find(symbols: &Symbols) -> Replacements {
+    let replacements = NUMBERS.iter().flat_map(|number| {
+        let places = number.find(symbols).into_iter();
+        places.map(|bytes| (number.description, (bytes, number.new)))
+    });
+    replacements.collect()
+}
+
+/// Names the numbers that are not found in a binary.
+pub(super) fn absent_numbers(symbols: &Symbols) -> impl Iterator<Item = String> {
+    NUMBERS
+        .iter()
+        .filter(|number| number.find(symbols).is_empty())
+        .map(|number| format!("the constant for reducing {}", number.description))
 }
 
 impl Program {

@@ -1,8 +1,8 @@
 //! Decides whether a fault at a named stage can be armed in a binary, on this machine.
 //!
-//! The plan has both the stage's failpoint and its function, so it can be run anywhere.
+//! The plan has both the stage's failpoint and its function or file operation, so it can be run anywhere.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use scenarios::plan::{Arm, Binding, StoreKind, StorePin};
 
@@ -16,6 +16,14 @@ impl Cluster {
             return Ok(false);
         }
         let options = self.options().clone();
+        let binary = self.binary_of(name).await;
+        let arm = arm.clone();
+        let decide = move || can_arm_stage(&arm, &options.store, &binary, &options.launcher);
+        Ok(tokio::task::spawn_blocking(decide).await?)
+    }
+
+    /// The binary of a member's current process, or else of its next one.
+    pub(crate) async fn binary_of(&self, name: &str) -> PathBuf {
         let binary = self.of(name, |member| {
             let running = member.running.as_ref();
             match running.filter(|running| running.ended().is_none()) {
@@ -23,10 +31,9 @@ impl Cluster {
                 None => member.program.binary.clone(),
             }
         });
-        let binary = binary.await.unwrap_or(options.program.binary);
-        let arm = arm.clone();
-        let decide = move || can_arm_stage(&arm, &options.store, &binary, &options.launcher);
-        Ok(tokio::task::spawn_blocking(decide).await?)
+        binary
+            .await
+            .unwrap_or_else(|| self.options().program.binary.clone())
     }
 
     /// Whether members are etcd on this machine, perhaps behind a wrapper.
@@ -35,7 +42,7 @@ impl Cluster {
     }
 }
 
-fn is_etcd(store: &StorePin) -> bool {
+pub(super) fn is_etcd(store: &StorePin) -> bool {
     store.kind == StoreKind::Etcd || !store.wrapped_etcd.is_empty()
 }
 

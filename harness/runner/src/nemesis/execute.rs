@@ -48,6 +48,11 @@ impl StepNotes {
         self.result().outcome = StepOutcome::NoEffect;
     }
 
+    /// The step could not do its work, so the run is inconclusive.
+    pub(super) fn note_skipped(&self) {
+        self.result().outcome = StepOutcome::Skipped;
+    }
+
     pub(super) fn note_links(&self, links: &BTreeSet<Link>) {
         let ends = |link: &Link| link.from.clone().zip(link.to.clone());
         self.result().links = links.iter().filter_map(ends).collect();

@@ -17,10 +17,11 @@ use checker::history::{
     Expectation, ExpectationOutcome, MaintenanceRequest, ObservationRecord, Purpose, Request,
 };
 use client::connect::HttpClient;
-use measure::limits::{AFTER_FAILURE, NOT_CHECKED};
+use measure::limits::{AFTER_FAILURE, NOT_CHECKED, STALE};
 use scenarios::plan::{Condition, ExpectStep, FirstReleases};
 
 use super::{Nemesis, STEP_LIMIT};
+use crate::cluster::StaleAnchor;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -53,6 +54,8 @@ pub(super) struct Observed {
     text: String,
     /// Whether the text also says what was expected.
     is_mismatch: bool,
+    /// The anchor that is to blame instead of the store, if the expectation stays unmet.
+    stale: Option<StaleAnchor>,
 }
 
 impl Observed {
@@ -61,7 +64,12 @@ impl Observed {
             outcome,
             text,
             is_mismatch: false,
+            stale: None,
         }
+    }
+
+    pub(super) fn unless(self, stale: Option<StaleAnchor>) -> Self {
+        Self { stale, ..self }
     }
 
     /// A response with other fields than expected. `text` names each with both values.
@@ -88,7 +96,7 @@ impl fmt::Display for Observed {
 pub(super) enum Reading {
     Met(Observed),
     Unmet(Observed),
-    /// The member has no such page, which waiting cannot change.
+    /// The member has no such page or error text, which waiting cannot change.
     Missing(Observed),
     /// The member does not export a metric that may be 0. etcd exports a labelled counter only after its first increment.
     NotExported(Observed),
@@ -123,9 +131,7 @@ impl Nemesis {
         since: &FirstReleases,
     ) -> anyhow::Result<Option<String>> {
         // An expectation relies on the state that the earlier steps were meant to create.
-        if self.off_course.load(Ordering::Relaxed)
-            || self.failed_probes.lock().await.contains(member)
-        {
+        if self.is_off_course() || self.failed_probes.lock().await.contains(member) {
             return self
                 .skip_expectation(step, AFTER_FAILURE.to_owned())
                 .await
@@ -147,6 +153,11 @@ impl Nemesis {
             .observe(ObservationRecord::NotChecked { at, step, why })
             .await?;
         Ok(detail)
+    }
+
+    async fn skip_stale(&self, step: usize, stale: &StaleAnchor) -> anyhow::Result<String> {
+        self.skip_expectation(step, STALE.to_owned()).await?;
+        self.end_as_stale(stale).await
     }
 
     /// Repeats `read` until the expectation is met or `within` has passed, and records the result. A later response does
@@ -172,6 +183,13 @@ impl Nemesis {
         let ((last, elapsed), delay) = waits.with_delay(Box::pin(attempts)).await;
         let (last, subject, member) = (last?, &claim.subject, claim.member);
         let is_overdue = !within.is_zero() && is_overdue(elapsed, delay, within);
+        if let Reading::Unmet(observed)
+        | Reading::Missing(observed)
+        | Reading::NotExported(observed) = &last.reading
+            && let Some(stale) = &observed.stale
+        {
+            return self.skip_stale(claim.step, stale).await;
+        }
         let late = match last.reading {
             Reading::Met(observed) if within.is_zero() || elapsed <= within => {
                 return self.record_claim(claim, observed, true).await;
@@ -270,6 +288,9 @@ impl Nemesis {
         if !met && let Some(why) = self.admin.cluster().shortage() {
             return self.skip_expectation(claim.step, why.to_string()).await;
         }
+        if !met && self.has_missed_anchor().await {
+            return self.skip_expectation(claim.step, STALE.to_owned()).await;
+        }
         if !met && claim.is_probe {
             let mut failed = self.failed_probes.lock().await;
             failed.insert(claim.member.to_owned());
@@ -329,11 +350,37 @@ impl Nemesis {
                 self.verify_claim(claim, within, read).await
             }
             Condition::Metric { name, min, max } => {
-                let read = || read_metric(&http, name, *min, *max);
+                let may_be_stale = self.admin.cluster().options().store.is_unknown_build();
+                let stale = may_be_stale.then(|| StaleAnchor::metric(name));
+                let read = || read_metric(&http, name, *min, *max, stale.clone());
                 self.verify_claim(claim, within, read).await
             }
             Condition::Log { text } => {
-                self.verify_claim(claim, within, || self.read_log(member, text))
+                let stale = self.stale_message(member, text).await;
+                let read = || self.read_log(member, text, stale.clone());
+                self.verify_claim(claim, within, read).await
+            }
+            Condition::Exited => {
+                let read = || async {
+                    let has_exited = !self.admin.cluster().is_running(member).await;
+                    let observed = if has_exited {
+                        "an exit"
+                    } else {
+                        "a running process"
+                    };
+                    Ok(Reading::of(
+                        has_exited,
+                        Observed::other(observed.to_owned()),
+                    ))
+                };
+                self.verify_claim(claim, within, read).await
+            }
+            // A user's text may be assembled at run time.
+            Condition::NoLog { text }
+                if self.tolerates_stale_anchors()
+                    && self.admin.cluster().lacks_text(member, text).await =>
+            {
+                self.skip_stale(step, &StaleAnchor::absent_message(text))
                     .await
             }
             Condition::NoLog { text } => {
@@ -360,9 +407,17 @@ impl Nemesis {
         Ok(())
     }
 
-    async fn read_log(&self, member: &str, text: &str) -> anyhow::Result<Reading> {
+    async fn read_log(
+        &self,
+        member: &str,
+        text: &str,
+        if_missing: Option<StaleAnchor>,
+    ) -> anyhow::Result<Reading> {
         let is_logged = self.admin.cluster().log_tail(member).await?.finds(text)?;
-        Ok(Reading::of(is_logged, log_result(is_logged)))
+        Ok(Reading::of(
+            is_logged,
+            log_result(is_logged).unless(if_missing),
+        ))
     }
 }
 
@@ -401,6 +456,7 @@ fn describe(condition: &Condition) -> (String, String) {
         }
         Condition::Log { text } => ("the log".into(), format!("a line with {text:?}")),
         Condition::NoLog { text } => ("the log".into(), format!("no line with {text:?}")),
+        Condition::Exited => ("the process".into(), "an exit".into()),
     }
 }
 
@@ -430,6 +486,7 @@ async fn read_metric(
     name: &str,
     min: u64,
     max: Option<u64>,
+    if_missing: Option<StaleAnchor>,
 ) -> anyhow::Result<Reading> {
     let Some(response) = http.get("/metrics").await else {
         return Ok(Reading::Unknown("no response".into()));
@@ -451,10 +508,11 @@ async fn read_metric(
     let nearest = metrics.keys().max_by_key(common_prefix);
     let hint = nearest.map(|nearest| format!(" (the nearest name is {nearest})"));
     let observed = format!("no such metric in /metrics{}", hint.unwrap_or_default());
+    let observed = Observed::other(observed).unless(if_missing);
     Ok(if bounds.contains(&0.0) {
-        Reading::NotExported(Observed::other(observed))
+        Reading::NotExported(observed)
     } else {
-        Reading::Unmet(Observed::other(observed))
+        Reading::Unmet(observed)
     })
 }
 

@@ -31,7 +31,7 @@ impl Nemesis {
             }
             return Ok(());
         }
-        if self.is_composed {
+        if self.is_composed || self.has_missed_anchor().await {
             return Ok(());
         }
         if let Some(why) = self.why_ineffective(action).await {

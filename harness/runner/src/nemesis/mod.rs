@@ -69,6 +69,7 @@ mod releases;
 mod requested;
 mod requests;
 mod schedule;
+mod stale;
 mod targets;
 mod tokens;
 mod unhelpful;
@@ -89,6 +90,7 @@ pub use self::clients::{ClientActivity, ClientUsage};
 pub(crate) use self::custom_call::check_calls;
 pub use self::requested::FaultReceipt;
 pub(crate) use self::schedule::Schedule;
+use crate::cluster::StaleAnchor;
 use crate::workload::admin::Admin;
 #[doc(hidden)]
 pub use crate::workload::admin::is_unavailable;
@@ -131,6 +133,8 @@ pub struct Nemesis {
     client_faults: clients::ClientFaults,
     /// Set once a step has failed or an expectation was not met. Later expectations are not judged.
     off_course: Arc<AtomicBool>,
+    /// The stale anchors of faults and events. Later steps may rely on those, and so may not find what they expect.
+    missed_anchors: Arc<Mutex<Vec<StaleAnchor>>>,
     /// The members that have not met a probe's expectation. Only their own later expectations are not judged.
     failed_probes: Arc<Mutex<HashSet<String>>>,
     spare_ports: probes::SparePorts,
@@ -195,6 +199,7 @@ impl Nemesis {
             stopped: watch::Sender::default(),
             client_faults,
             off_course: Arc::default(),
+            missed_anchors: Arc::default(),
             failed_probes: Arc::default(),
             spare_ports: probes::SparePorts::default(),
             lock_clients: Arc::default(),
@@ -216,6 +221,10 @@ impl Nemesis {
     pub async fn stop(&self) {
         self.stopped.send_replace(true);
         self.client_faults.interrupt().await;
+    }
+
+    fn is_off_course(&self) -> bool {
+        self.off_course.load(Ordering::Relaxed)
     }
 
     fn is_stopped(&self) -> bool {

@@ -113,6 +113,14 @@ impl BackgroundSteps {
             .any(|step| step.action.name() == action && step.has_reached(member))
     }
 
+    /// Whether a step other than this one has begun and not ended.
+    pub(super) fn has_operation_besides(&self, step: &RunningStep) -> bool {
+        let running = self.running();
+        running
+            .iter()
+            .any(|other| other.index != step.index && other.has_begun())
+    }
+
     fn running(&self) -> Vec<Arc<RunningStep>> {
         let mut running = self.list().clone();
         running.retain(|step| !step.has_ended());

@@ -27,6 +27,7 @@ use super::expectations::{Claim, Observed, Reading};
 use super::promotion::{LeaderRejection, VoterLogs};
 use super::rejections::{ErrorKind, RejectionStreak, Steadiness, kind_of_error};
 use super::{Nemesis, STEP_LIMIT};
+use crate::cluster::StaleAnchor;
 use crate::workload::admin::{ASK_LIMIT, Delivery, Sender};
 use crate::workload::setup::grant;
 
@@ -303,6 +304,13 @@ impl Nemesis {
             {
                 kind = ErrorKind::NoResponse;
             }
+        }
+        if let Some(expected) = &step.rejected
+            && kind != ErrorKind::NoResponse
+            && self.admin.cluster().lacks_text(member, expected).await
+        {
+            let observed = observe(outcome).unless(Some(StaleAnchor::absent_error(expected)));
+            return Ok((Reading::Missing(observed), false));
         }
         if let Some(rejection) = &attempt.leader_rejection {
             if rejection.is_decision() {

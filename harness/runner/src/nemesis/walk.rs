@@ -8,6 +8,7 @@ use client::recorder::RecorderGone;
 use scenarios::plan::{Plan, Step, StepPhase, Target};
 use tokio::task::JoinSet;
 
+use super::events::EventTimeout;
 use super::overlap::RunningStep;
 use super::{Nemesis, Schedule, Tally};
 use crate::workload::wind_down;
@@ -79,6 +80,11 @@ impl Nemesis {
         if let Some(when) = &step.when
             && let Some(Err(why)) = self.unless_stopped(Box::pin(self.wait(when))).await
         {
+            if why.is::<EventTimeout>()
+                && Box::pin(self.goes_on_without(&when.event, running)).await?
+            {
+                return Ok(true);
+            }
             self.bind_names(running).await;
             self.record_failure(running, &[], &why).await?;
             return Ok(false);

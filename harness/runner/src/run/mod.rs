@@ -75,6 +75,8 @@ pub struct RunOptions {
     pub private: bool,
     /// The first port of a consecutive range for the members. If `None`, free ports are chosen.
     pub first_port: Option<u16>,
+    /// Whether the run can pass although an anchor is stale, as a job's runs of built-in scenarios can.
+    pub allows_stale: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -335,6 +337,7 @@ fn cluster_options(plan: &Plan, options: &RunOptions, dir: &Path) -> cluster::Op
         users: certificate_users(plan),
         dir: dir.to_owned(),
         first_port: options.first_port,
+        tolerates_stale: options.allows_stale && plan.tested_store().is_unknown_build(),
     }
 }
 

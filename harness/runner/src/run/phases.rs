@@ -72,7 +72,7 @@ pub(crate) async fn conduct(
         TrafficEnd::Complete => {
             live.nemesis.end_delays().await?;
             let leases = workload.drain(&live).await?;
-            live.nemesis.disarm_all().await?;
+            live.nemesis.disarm_all(true).await?;
             live.nemesis.finish_restore().await?;
             Box::pin(come_to_rest(plan, admin, progress, &leases)).await?;
             live.sampler.finish().await?;
@@ -90,7 +90,7 @@ pub(crate) async fn conduct(
 /// Completes the members' files after a violation, which an error here must not hide.
 async fn abandon(live: &LiveRun<'_>) {
     live.admin.cluster().end_traffic();
-    let _ = live.nemesis.disarm_all().await;
+    let _ = live.nemesis.disarm_all(false).await;
     let _ = live.admin.cluster().heal_disks().await;
 }
 
@@ -107,6 +107,7 @@ async fn set_up(
     nemesis: &Nemesis,
 ) -> anyhow::Result<Tally> {
     wind_down::enter(admin, Phase::Setup).await?;
+    admin.cluster().record_absent_anchors().await?;
     let mut early = Tally::default();
     if has_start_phase(plan) {
         early = Box::pin(

@@ -1,9 +1,10 @@
 //! Named stages of a member's work, at which an `arm` step can fire.
 //!
-//! A stage is shorthand for a location: a function of etcd, and a failpoint. A plan holds only that location, and
-//! [`Arm::stage`] recognizes the stage by it. The plan is therefore the same for every store and machine.
+//! A stage is shorthand for a location: a file operation or a function of etcd, and a failpoint. A file operation is
+//! preferred, since it outlasts changes of etcd's code. A plan holds the whole location, so it is the same for every store
+//! and machine.
 //!
-//! If neither the function nor the failpoint can be armed, a kill in a defragmentation or an addition falls back to a moment
+//! If no part of the location can be armed, a kill in a defragmentation or an addition falls back to a moment
 //! at which the operation is in flight. The records tell the two apart: a kill at the stage leaves a `hit` record with the
 //! index of the `arm` step, and the fallback leaves ordinary `kill` records with that index and no `hit`. Its stage is unknown.
 
@@ -12,6 +13,7 @@ mod table;
 use failpoints::trace::{Act, Edge};
 use serde::Deserialize;
 
+use self::table::FORMER_FUNCTIONS;
 pub use self::table::STAGES;
 use super::{Action, Arm, Place, Target};
 use crate::fields::Fields;
@@ -62,6 +64,46 @@ impl StagedOperation {
     }
 }
 
+/// Where a stage is in a stock binary of etcd.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Site {
+    /// The `hit`th of these system calls on a path.
+    File {
+        call: &'static [&'static str],
+        path: &'static str,
+        hit: u64,
+    },
+    /// A function, by its names in different releases.
+    Function {
+        symbol: &'static [&'static str],
+        called_from: Option<&'static str>,
+    },
+}
+
+impl Site {
+    fn place(self, edge: Edge) -> Place {
+        let owned = |names: &[&str]| names.iter().map(ToString::to_string).collect();
+        match self {
+            Self::File { call, path, .. } => Place::Syscall {
+                call: owned(call),
+                path: Some(path.to_owned()),
+                edge,
+            },
+            Self::Function { symbol, .. } => Place::Symbol {
+                symbol: owned(symbol),
+                edge,
+            },
+        }
+    }
+
+    pub(super) fn called_from(self) -> Option<&'static str> {
+        match self {
+            Self::File { .. } => None,
+            Self::Function { called_from, .. } => called_from,
+        }
+    }
+}
+
 #[derive(Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Stage {
@@ -72,11 +114,11 @@ pub struct Stage {
     pub phrase: &'static str,
     /// The target of a step that names none: the member that reaches this stage.
     pub(crate) target: &'static str,
-    pub(crate) symbol: &'static [&'static str],
+    pub(crate) site: Site,
     edge: Edge,
-    pub(crate) called_from: Option<&'static str>,
     pub point: &'static str,
-    pub(super) hit: u64,
+    /// The hit of the failpoint that is this stage.
+    point_hit: u64,
     /// Text that etcd logs near this stage, which the fallback waits for.
     pub logged: Option<&'static str>,
 }
@@ -116,21 +158,46 @@ impl Stage {
         Arm {
             fault: self.name.to_owned(),
             target: Target::All,
+            stage: Some(self.name.to_owned()),
             at: Some(self.place()),
             point: Some(self.point.to_owned()),
-            hit: self.hit,
+            hit: self.hit(),
             times: 1,
-            called_from: self.called_from.map(str::to_owned),
+            called_from: self.site.called_from().map(str::to_owned),
             act: Act::Kill,
             optional: false,
         }
     }
 
     pub(super) fn place(&self) -> Place {
-        Place::Symbol {
-            symbol: self.symbol.iter().map(ToString::to_string).collect(),
-            edge: self.edge,
+        self.site.place(self.edge)
+    }
+
+    pub(super) fn hit(&self) -> u64 {
+        self.hit_at(self.site)
+    }
+
+    fn hit_at(&self, site: Site) -> u64 {
+        match site {
+            Site::File { hit, .. } => hit,
+            Site::Function { .. } => self.point_hit,
         }
+    }
+
+    /// Whether a fault has this stage's location. Without the name, it may have the location of an older plan.
+    fn is_location_of(&self, arm: &Arm) -> bool {
+        let site = match &arm.stage {
+            Some(name) if name == self.name => self.site,
+            Some(_) => return false,
+            None => {
+                let former = FORMER_FUNCTIONS.iter().find(|(name, _)| *name == self.name);
+                former.map_or(self.site, |(_, site)| *site)
+            }
+        };
+        arm.point.as_deref() == Some(self.point)
+            && arm.called_from.as_deref() == site.called_from()
+            && arm.hit == self.hit_at(site)
+            && arm.at == Some(site.place(self.edge))
     }
 }
 
@@ -168,11 +235,11 @@ impl Arm {
     /// The stage whose location this fault has, if any.
     #[doc(hidden)]
     pub fn stage(&self) -> Option<&'static Stage> {
-        STAGES.iter().find(|stage| {
-            self.point.as_deref() == Some(stage.point)
-                && self.called_from.as_deref() == stage.called_from
-                && self.hit == stage.hit
-                && self.at == Some(stage.place())
-        })
+        STAGES.iter().find(|stage| stage.is_location_of(self))
+    }
+
+    /// Like [`Self::hit`], if the fault is armed at its failpoint.
+    pub fn point_hit(&self) -> u64 {
+        self.stage().map_or(self.hit, |stage| stage.point_hit)
     }
 }

@@ -2,7 +2,7 @@
 
 use failpoints::trace::Edge;
 
-use super::{Stage, StagedOperation};
+use super::{Site, Stage, StagedOperation};
 
 /// The values of the fields that a row omits.
 const DEFAULT: Stage = Stage {
@@ -10,29 +10,52 @@ const DEFAULT: Stage = Stage {
     operation: StagedOperation::Commit,
     phrase: "",
     target: "random",
-    symbol: &[],
+    site: function(&[]),
     edge: Edge::Entry,
-    called_from: None,
     point: "",
-    hit: 1,
+    point_hit: 1,
     logged: None,
 };
 
 const COMPACTION: &str = "mvcc.(*store).scheduleCompaction";
 /// A member's own snapshots are saved by the same functions, but not from this loop.
 const RAFT_LOOP: &str = "(*raftNode).start.func1";
+const PAGE_WRITE: &[&str] = &["pwrite64"];
+const RENAME: &[&str] = &["renameat", "renameat2", "rename"];
+/// The file into which a defragmentation copies the database.
+const COPY: &str = "db.tmp*";
+/// A defragmentation also renames a file to `db`, and receiving a snapshot also renames one to `*.snap.db`.
+const INSTALLED_SNAPSHOT: &str = "*.snap.db > db";
+
+const fn file(call: &'static [&'static str], path: &'static str, hit: u64) -> Site {
+    Site::File { call, path, hit }
+}
+
+const fn function(symbol: &'static [&'static str]) -> Site {
+    Site::Function {
+        symbol,
+        called_from: None,
+    }
+}
+
+const fn call(symbol: &'static [&'static str], caller: &'static str) -> Site {
+    Site::Function {
+        symbol,
+        called_from: Some(caller),
+    }
+}
 
 pub static STAGES: [Stage; 40] = [
+    // The first write only initialises the file. Some builds commit their pending writes after it, and all before the second.
     Stage {
         name: "before-copy",
         operation: StagedOperation::Defragment,
         phrase: "before the copy",
         target: "random",
-        symbol: &["backend.defragdb"],
+        site: file(PAGE_WRITE, COPY, 2),
         edge: Edge::Entry,
-        called_from: None,
         point: "defragBeforeCopy",
-        hit: 1,
+        point_hit: 1,
         logged: Some("defragmenting"),
     },
     Stage {
@@ -40,11 +63,10 @@ pub static STAGES: [Stage; 40] = [
         operation: StagedOperation::Defragment,
         phrase: "during the copy",
         target: "random",
-        symbol: &["bbolt.(*Bucket).Put"],
+        site: file(PAGE_WRITE, COPY, 3),
         edge: Edge::Entry,
-        called_from: Some("backend.defragdb"),
         point: "copyBeforePut",
-        hit: 3,
+        point_hit: 3,
         logged: Some("defragmenting"),
     },
     Stage {
@@ -52,11 +74,10 @@ pub static STAGES: [Stage; 40] = [
         operation: StagedOperation::Defragment,
         phrase: "before the rename",
         target: "random",
-        symbol: &["os.rename"],
+        site: file(RENAME, COPY, 1),
         edge: Edge::Entry,
-        called_from: Some("backend.(*backend).defrag"),
         point: "defragBeforeRename",
-        hit: 1,
+        point_hit: 1,
         logged: Some("defragmenting"),
     },
     Stage {
@@ -64,11 +85,10 @@ pub static STAGES: [Stage; 40] = [
         operation: StagedOperation::Defragment,
         phrase: "after the rename",
         target: "random",
-        symbol: &["os.rename"],
+        site: file(RENAME, COPY, 1),
         edge: Edge::Return,
-        called_from: Some("backend.(*backend).defrag"),
         point: "defragAfterRename",
-        hit: 1,
+        point_hit: 1,
         logged: Some("defragmenting"),
     },
     Stage {
@@ -76,11 +96,10 @@ pub static STAGES: [Stage; 40] = [
         operation: StagedOperation::MemberAdd,
         phrase: "as it applied the addition",
         target: "leader",
-        symbol: &["membership.(*RaftCluster).AddMember"],
+        site: function(&["membership.(*RaftCluster).AddMember"]),
         edge: Edge::Entry,
-        called_from: None,
         point: "applyBeforeAddMember",
-        hit: 1,
+        point_hit: 1,
         logged: Some("added member"),
     },
     Stage {
@@ -88,11 +107,10 @@ pub static STAGES: [Stage; 40] = [
         operation: StagedOperation::MemberAdd,
         phrase: "as it sent a snapshot",
         target: "leader",
-        symbol: &["rafthttp.(*snapshotSender).send"],
+        site: function(&["rafthttp.(*snapshotSender).send"]),
         edge: Edge::Entry,
-        called_from: None,
         point: "beforeSendSnapshot",
-        hit: 1,
+        point_hit: 1,
         logged: Some("database snapshot"),
     },
     Stage {
@@ -100,11 +118,10 @@ pub static STAGES: [Stage; 40] = [
         operation: StagedOperation::MemberAdd,
         phrase: "before it had a WAL",
         target: "joining",
-        symbol: &["wal.Create"],
+        site: file(&["mkdirat", "mkdir"], "wal.tmp", 1),
         edge: Edge::Entry,
-        called_from: None,
         point: "beforeCreateWAL",
-        hit: 1,
+        point_hit: 1,
         logged: None,
     },
     Stage {
@@ -112,11 +129,10 @@ pub static STAGES: [Stage; 40] = [
         operation: StagedOperation::MemberAdd,
         phrase: "when it had received the snapshot",
         target: "joining",
-        symbol: &["snap.(*Snapshotter).SaveDBFrom"],
+        site: file(RENAME, "* > *.snap.db", 1),
         edge: Edge::Return,
-        called_from: None,
         point: "raftBeforeSaveSnap",
-        hit: 1,
+        point_hit: 1,
         logged: Some("receiving database snapshot"),
     },
     Stage {
@@ -124,14 +140,10 @@ pub static STAGES: [Stage; 40] = [
         operation: StagedOperation::MemberAdd,
         phrase: "as it installed the snapshot",
         target: "joining",
-        symbol: &[
-            "storage.OpenSnapshotBackend",
-            "etcdserver.openSnapshotBackend",
-        ],
+        site: file(RENAME, INSTALLED_SNAPSHOT, 1),
         edge: Edge::Entry,
-        called_from: None,
         point: "applyBeforeOpenSnapshot",
-        hit: 1,
+        point_hit: 1,
         logged: Some("applying snapshot"),
     },
     Stage {
@@ -139,18 +151,17 @@ pub static STAGES: [Stage; 40] = [
         operation: StagedOperation::MemberAdd,
         phrase: "as it recovered auth from the snapshot",
         target: "joining",
-        symbol: &["auth.(*authStore).Recover"],
+        site: function(&["auth.(*authStore).Recover"]),
         edge: Edge::Entry,
-        called_from: None,
         point: "applyBeforeRecoverAuth",
-        hit: 1,
+        point_hit: 1,
         logged: Some("applying snapshot"),
     },
     Stage {
         name: "before-writeback",
         operation: StagedOperation::Commit,
         phrase: "before making a write visible to reads",
-        symbol: &["backend.(*txWriteBuffer).writeback"],
+        site: function(&["backend.(*txWriteBuffer).writeback"]),
         point: "beforeWritebackBuf",
         ..DEFAULT
     },
@@ -158,7 +169,7 @@ pub static STAGES: [Stage; 40] = [
         name: "after-writeback",
         operation: StagedOperation::Commit,
         phrase: "after making a write visible to reads",
-        symbol: &["backend.(*txWriteBuffer).writeback"],
+        site: function(&["backend.(*txWriteBuffer).writeback"]),
         edge: Edge::Return,
         point: "afterWritebackBuf",
         ..DEFAULT
@@ -167,10 +178,10 @@ pub static STAGES: [Stage; 40] = [
         name: "before-commit-hook",
         operation: StagedOperation::Commit,
         phrase: "before adding the consistent index to a commit",
-        symbol: &[
+        site: function(&[
             "(*BackendHooks).OnPreCommitUnsafe",
             "(*backendHooks).OnPreCommitUnsafe",
-        ],
+        ]),
         point: "commitBeforePreCommitHook",
         ..DEFAULT
     },
@@ -178,10 +189,10 @@ pub static STAGES: [Stage; 40] = [
         name: "after-commit-hook",
         operation: StagedOperation::Commit,
         phrase: "after adding the consistent index to a commit",
-        symbol: &[
+        site: function(&[
             "(*BackendHooks).OnPreCommitUnsafe",
             "(*backendHooks).OnPreCommitUnsafe",
-        ],
+        ]),
         edge: Edge::Return,
         point: "commitAfterPreCommitHook",
         ..DEFAULT
@@ -190,8 +201,7 @@ pub static STAGES: [Stage; 40] = [
         name: "before-commit",
         operation: StagedOperation::Commit,
         phrase: "before a commit of the database",
-        symbol: &["bbolt.(*Tx).Commit"],
-        called_from: Some("backend.(*batchTx).commit"),
+        site: call(&["bbolt.(*Tx).Commit"], "backend.(*batchTx).commit"),
         point: "beforeCommit",
         ..DEFAULT
     },
@@ -199,9 +209,8 @@ pub static STAGES: [Stage; 40] = [
         name: "after-commit",
         operation: StagedOperation::Commit,
         phrase: "after a commit of the database",
-        symbol: &["bbolt.(*Tx).Commit"],
+        site: call(&["bbolt.(*Tx).Commit"], "backend.(*batchTx).commit"),
         edge: Edge::Return,
-        called_from: Some("backend.(*batchTx).commit"),
         point: "afterCommit",
         ..DEFAULT
     },
@@ -209,7 +218,7 @@ pub static STAGES: [Stage; 40] = [
         name: "before-begin",
         operation: StagedOperation::Commit,
         phrase: "before beginning a database transaction",
-        symbol: &["backend.(*backend).unsafeBegin"],
+        site: function(&["backend.(*backend).unsafeBegin"]),
         point: "beforeStartDBTxn",
         ..DEFAULT
     },
@@ -217,7 +226,7 @@ pub static STAGES: [Stage; 40] = [
         name: "after-begin",
         operation: StagedOperation::Commit,
         phrase: "after beginning a database transaction",
-        symbol: &["backend.(*backend).unsafeBegin"],
+        site: function(&["backend.(*backend).unsafeBegin"]),
         edge: Edge::Return,
         point: "afterStartDBTxn",
         ..DEFAULT
@@ -226,7 +235,7 @@ pub static STAGES: [Stage; 40] = [
         name: "before-save",
         operation: StagedOperation::Wal,
         phrase: "before a write to the WAL",
-        symbol: &["wal.(*WAL).Save"],
+        site: file(&["write"], "*.wal", 1),
         point: "raftBeforeSave",
         ..DEFAULT
     },
@@ -234,7 +243,7 @@ pub static STAGES: [Stage; 40] = [
         name: "after-save",
         operation: StagedOperation::Wal,
         phrase: "after a write to the WAL",
-        symbol: &["wal.(*WAL).Save"],
+        site: file(&["fdatasync", "fsync"], "*.wal", 1),
         edge: Edge::Return,
         point: "raftAfterSave",
         ..DEFAULT
@@ -245,7 +254,7 @@ pub static STAGES: [Stage; 40] = [
         operation: StagedOperation::Send,
         phrase: "before preparing its Raft messages",
         target: "leader",
-        symbol: &["(*raftNode).processMessages"],
+        site: function(&["(*raftNode).processMessages"]),
         point: "raftBeforeLeaderSend",
         ..DEFAULT
     },
@@ -254,7 +263,7 @@ pub static STAGES: [Stage; 40] = [
         operation: StagedOperation::Send,
         phrase: "before sending its Raft messages",
         target: "follower",
-        symbol: &["rafthttp.(*Transport).Send"],
+        site: function(&["rafthttp.(*Transport).Send"]),
         point: "raftBeforeFollowerSend",
         ..DEFAULT
     },
@@ -262,7 +271,7 @@ pub static STAGES: [Stage; 40] = [
         name: "before-write",
         operation: StagedOperation::Apply,
         phrase: "before writing an entry's keys",
-        symbol: &["mvcc.(*watchableStore).Write"],
+        site: function(&["mvcc.(*watchableStore).Write"]),
         point: "applyBeforeData",
         ..DEFAULT
     },
@@ -270,7 +279,7 @@ pub static STAGES: [Stage; 40] = [
         name: "before-conf-change",
         operation: StagedOperation::MemberUpdate,
         phrase: "before applying a membership change",
-        symbol: &["(*EtcdServer).applyConfChange"],
+        site: function(&["(*EtcdServer).applyConfChange"]),
         point: "beforeApplyOneConfChange",
         ..DEFAULT
     },
@@ -278,8 +287,10 @@ pub static STAGES: [Stage; 40] = [
         name: "before-schedule",
         operation: StagedOperation::Compact,
         phrase: "before committing a compaction's revision",
-        symbol: &["backend.(*backend).ForceCommit"],
-        called_from: Some("mvcc.(*store).updateCompactRev"),
+        site: call(
+            &["backend.(*backend).ForceCommit"],
+            "mvcc.(*store).updateCompactRev",
+        ),
         point: "compactBeforeCommitScheduledCompact",
         ..DEFAULT
     },
@@ -287,9 +298,11 @@ pub static STAGES: [Stage; 40] = [
         name: "after-schedule",
         operation: StagedOperation::Compact,
         phrase: "after committing a compaction's revision",
-        symbol: &["backend.(*backend).ForceCommit"],
+        site: call(
+            &["backend.(*backend).ForceCommit"],
+            "mvcc.(*store).updateCompactRev",
+        ),
         edge: Edge::Return,
-        called_from: Some("mvcc.(*store).updateCompactRev"),
         point: "compactAfterCommitScheduledCompact",
         ..DEFAULT
     },
@@ -298,8 +311,7 @@ pub static STAGES: [Stage; 40] = [
         name: "before-batch",
         operation: StagedOperation::Compact,
         phrase: "before the commit that follows a compaction's batch",
-        symbol: &["backend.(*backend).ForceCommit"],
-        called_from: Some(COMPACTION),
+        site: call(&["backend.(*backend).ForceCommit"], COMPACTION),
         point: "compactBeforeCommitBatch",
         ..DEFAULT
     },
@@ -307,9 +319,8 @@ pub static STAGES: [Stage; 40] = [
         name: "after-batch",
         operation: StagedOperation::Compact,
         phrase: "after the commit that follows a compaction's batch",
-        symbol: &["backend.(*backend).ForceCommit"],
+        site: call(&["backend.(*backend).ForceCommit"], COMPACTION),
         edge: Edge::Return,
-        called_from: Some(COMPACTION),
         point: "compactAfterCommitBatch",
         ..DEFAULT
     },
@@ -318,7 +329,7 @@ pub static STAGES: [Stage; 40] = [
         name: "before-finish",
         operation: StagedOperation::Compact,
         phrase: "before marking a compaction as finished",
-        symbol: &["mvcc.UnsafeSetFinishedCompact"],
+        site: function(&["mvcc.UnsafeSetFinishedCompact"]),
         point: "compactBeforeSetFinishedCompact",
         ..DEFAULT
     },
@@ -326,7 +337,7 @@ pub static STAGES: [Stage; 40] = [
         name: "after-finish",
         operation: StagedOperation::Compact,
         phrase: "after marking a compaction as finished",
-        symbol: &[COMPACTION],
+        site: function(&[COMPACTION]),
         edge: Edge::Return,
         point: "compactAfterSetFinishedCompact",
         ..DEFAULT
@@ -336,8 +347,7 @@ pub static STAGES: [Stage; 40] = [
         operation: StagedOperation::CatchUp,
         phrase: "before saving the leader's snapshot",
         target: "follower",
-        symbol: &["(*storage).SaveSnap"],
-        called_from: Some(RAFT_LOOP),
+        site: call(&["(*storage).SaveSnap"], RAFT_LOOP),
         point: "raftBeforeSaveSnap",
         ..DEFAULT
     },
@@ -346,9 +356,8 @@ pub static STAGES: [Stage; 40] = [
         operation: StagedOperation::CatchUp,
         phrase: "after saving the leader's snapshot",
         target: "follower",
-        symbol: &["(*storage).SaveSnap"],
+        site: call(&["(*storage).SaveSnap"], RAFT_LOOP),
         edge: Edge::Return,
-        called_from: Some(RAFT_LOOP),
         point: "raftAfterSaveSnap",
         ..DEFAULT
     },
@@ -357,8 +366,7 @@ pub static STAGES: [Stage; 40] = [
         operation: StagedOperation::CatchUp,
         phrase: "before Raft applied the leader's snapshot",
         target: "follower",
-        symbol: &["(*MemoryStorage).ApplySnapshot"],
-        called_from: Some(RAFT_LOOP),
+        site: call(&["(*MemoryStorage).ApplySnapshot"], RAFT_LOOP),
         point: "raftBeforeApplySnap",
         ..DEFAULT
     },
@@ -367,9 +375,8 @@ pub static STAGES: [Stage; 40] = [
         operation: StagedOperation::CatchUp,
         phrase: "after Raft applied the leader's snapshot",
         target: "follower",
-        symbol: &["(*MemoryStorage).ApplySnapshot"],
+        site: call(&["(*MemoryStorage).ApplySnapshot"], RAFT_LOOP),
         edge: Edge::Return,
-        called_from: Some(RAFT_LOOP),
         point: "raftAfterApplySnap",
         ..DEFAULT
     },
@@ -378,9 +385,8 @@ pub static STAGES: [Stage; 40] = [
         operation: StagedOperation::CatchUp,
         phrase: "after releasing the WAL for the leader's snapshot",
         target: "follower",
-        symbol: &["(*storage).Release"],
+        site: call(&["(*storage).Release"], RAFT_LOOP),
         edge: Edge::Return,
-        called_from: Some(RAFT_LOOP),
         point: "raftAfterWALRelease",
         ..DEFAULT
     },
@@ -389,11 +395,7 @@ pub static STAGES: [Stage; 40] = [
         operation: StagedOperation::CatchUp,
         phrase: "before opening the leader's database",
         target: "follower",
-        symbol: &[
-            "storage.OpenSnapshotBackend",
-            "etcdserver.openSnapshotBackend",
-        ],
-        called_from: Some("(*EtcdServer).applySnapshot"),
+        site: file(RENAME, INSTALLED_SNAPSHOT, 1),
         point: "applyBeforeOpenSnapshot",
         ..DEFAULT
     },
@@ -401,8 +403,10 @@ pub static STAGES: [Stage; 40] = [
         name: "before-send-events",
         operation: StagedOperation::Watch,
         phrase: "before sending a watch response",
-        symbol: &["grpc.(*serverStream).SendMsg"],
-        called_from: Some("v3rpc.(*serverWatchStream).sendLoop"),
+        site: call(
+            &["grpc.(*serverStream).SendMsg"],
+            "v3rpc.(*serverWatchStream).sendLoop",
+        ),
         point: "beforeSendWatchResponse",
         ..DEFAULT
     },
@@ -410,7 +414,7 @@ pub static STAGES: [Stage; 40] = [
         name: "before-sync-watchers",
         operation: StagedOperation::Watch,
         phrase: "before letting watches catch up",
-        symbol: &["mvcc.(*watchableStore).syncWatchers"],
+        site: function(&["mvcc.(*watchableStore).syncWatchers"]),
         point: "beforeSyncWatchers",
         ..DEFAULT
     },
@@ -418,7 +422,7 @@ pub static STAGES: [Stage; 40] = [
         name: "before-progress",
         operation: StagedOperation::Watch,
         phrase: "before a progress notification",
-        symbol: &["mvcc.(*watchableStore).progressIfSync"],
+        site: function(&["mvcc.(*watchableStore).progressIfSync"]),
         point: "beforeProgressIfSync",
         ..DEFAULT
     },
@@ -426,8 +430,42 @@ pub static STAGES: [Stage; 40] = [
         name: "before-move-victims",
         operation: StagedOperation::BlockedWatch,
         phrase: "before retrying blocked watches",
-        symbol: &["mvcc.(*watchableStore).moveVictims"],
+        site: function(&["mvcc.(*watchableStore).moveVictims"]),
         point: "beforeMoveVictims",
         ..DEFAULT
     },
+];
+
+/// The function and the caller by which plans before format 1.16 located the stages that are now file operations.
+pub(super) const FORMER_FUNCTIONS: [(&str, Site); 10] = [
+    ("before-copy", function(&["backend.defragdb"])),
+    (
+        "during-copy",
+        call(&["bbolt.(*Bucket).Put"], "backend.defragdb"),
+    ),
+    (
+        "before-rename",
+        call(&["os.rename"], "backend.(*backend).defrag"),
+    ),
+    (
+        "after-rename",
+        call(&["os.rename"], "backend.(*backend).defrag"),
+    ),
+    ("before-wal", function(&["wal.Create"])),
+    (
+        "snapshot-received",
+        function(&["snap.(*Snapshotter).SaveDBFrom"]),
+    ),
+    ("snapshot-install", function(OPEN_SNAPSHOT)),
+    (
+        "before-open-snapshot",
+        call(OPEN_SNAPSHOT, "(*EtcdServer).applySnapshot"),
+    ),
+    ("before-save", function(&["wal.(*WAL).Save"])),
+    ("after-save", function(&["wal.(*WAL).Save"])),
+];
+
+const OPEN_SNAPSHOT: &[&str] = &[
+    "storage.OpenSnapshotBackend",
+    "etcdserver.openSnapshotBackend",
 ];

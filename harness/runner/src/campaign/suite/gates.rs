@@ -154,7 +154,7 @@ fn allows_flips(cell: &Cell<'_>, plan: &Plan) -> bool {
     if expected.is_some_and(|expected| expected.verdict == ExpectedVerdict::Violated) {
         return false;
     }
-    let is_users = cell.scenario.argument() != cell.scenario.name;
+    let is_users = !cell.scenario.is_built_in();
     if !is_users && ALWAYS_FLIPPED.contains(&plan.scenario.as_str()) {
         return true;
     }

@@ -642,12 +642,14 @@ impl Planned<'_> {
 fn outcome_of(next: &mut Next<'_>) -> anyhow::Result<Outcome> {
     let cell = &mut next.cell;
     let _running = Running::start(&cell.scenario.name);
+    let is_built_in = cell.scenario.is_built_in();
     let outcome = run_flipped(cell, &mut next.gates, |mut ready| {
         if next.is_repeat {
             ready
                 .plan
                 .omit_delays("the run repeats one that had a rare bug");
         }
+        ready.options.allows_stale = is_built_in;
         ready.run_in_suite()
     });
     match outcome {
@@ -741,6 +743,9 @@ fn to_result(outcome: &Outcome, next: &Next<'_>) -> Run {
             .is_some_and(|story| story.unchecked_limits),
         not_checked: (outcome.story.iter())
             .flat_map(|story| story.not_covered.clone())
+            .collect(),
+        stale: (outcome.story.iter())
+            .flat_map(|story| story.stale.clone())
             .collect(),
         time_to_verdict_ms: outcome.time_to_verdict_ms,
         command,

@@ -3,6 +3,7 @@
 mod delays;
 mod fallback;
 mod held_time;
+mod missed;
 mod sleeps;
 
 use std::collections::BTreeMap;
@@ -11,7 +12,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use anyhow::{anyhow, bail};
-use checker::history::{FaultAction, FaultPhase};
+use checker::history::FaultAction;
 use checker::history::{HitKind, StepResult};
 use client::recorder::Recorder;
 use failpoints::process::Handle;
@@ -56,6 +57,10 @@ impl Default for Faults {
 struct Fault {
     /// The first step that armed the fault.
     step: usize,
+    /// Where it was last armed, unless it delays threads.
+    location: Option<String>,
+    /// Whether its location has been recorded as stale.
+    is_stale: bool,
     /// Whether the plan requires this fault to trigger at least once.
     needed: bool,
     /// Whether a step has armed the fault, even in no process, and none has disarmed it.
@@ -104,6 +109,7 @@ impl Nemesis {
                 ..Fault::default()
             });
             fault.is_armed = true;
+            fault.is_stale = false;
             fault.needed |= is_needed;
             fault.holds_threads = holds_threads;
             fault.acted_since = 0;
@@ -140,6 +146,9 @@ impl Nemesis {
         let hold = hold_time(&arm.act);
         self.reset_fault(step, &arm.fault, is_needed, hold.is_some())
             .await?;
+        if let Some(stale) = self.locate(arm, targets).await {
+            return self.end_as_stale(&stale).await;
+        }
         let (mut took, mut later) = (Duration::ZERO, Vec::new());
         let cluster = self.admin.cluster();
         let mut has_fallback = false;
@@ -254,7 +263,8 @@ impl Nemesis {
         Ok(String::new())
     }
 
-    /// Waits until a fault has been triggered since it was last armed and, if it kills, until the process has exited.
+    /// Waits until a fault has been triggered since it was last armed and, if it kills, until the process has exited. A stale
+    /// fault is not waited for.
     pub(super) async fn wait_hit(&self, name: &str) -> anyhow::Result<()> {
         let mut hits = self.faults.hits.subscribe();
         loop {
@@ -263,7 +273,7 @@ impl Nemesis {
                 let fault = table
                     .get(name)
                     .ok_or_else(|| anyhow!("{name:?} was not armed"))?;
-                (fault.acted_since > 0).then(|| fault.killed.clone())
+                (fault.acted_since > 0 || fault.is_stale).then(|| fault.killed.clone())
             };
             if let Some(killed) = killed {
                 for process in killed {
@@ -298,8 +308,9 @@ impl Nemesis {
         self.admin.cluster().heal_slow_links().await
     }
 
-    /// Disarms every fault, and records the planned faults that had no effect.
-    pub async fn disarm_all(&self) -> anyhow::Result<()> {
+    /// Disarms every fault, and records the planned faults that had no effect. `is_complete` tells whether the traffic and
+    /// the steps ran to their end.
+    pub async fn disarm_all(&self, is_complete: bool) -> anyhow::Result<()> {
         // Healing its disk would let a removed member exit that is stuck on it.
         if self.has_disk_faults().await {
             self.admin.cluster().wait_for_removals().await?;
@@ -308,12 +319,8 @@ impl Nemesis {
         self.verify_deferred().await?;
         let table = self.faults.table.lock().await;
         for (name, fault) in &*table {
-            if fault.needed && fault.acted == 0 && !self.has_given_up() {
-                let why = format!("the fault {name:?} was never hit, so the run did not test it");
-                self.admin
-                    .recorder()
-                    .fault(fault.step, "arm", &[], FaultPhase::Skipped, why)
-                    .await?;
+            if fault.is_missed() && !self.has_given_up() {
+                self.record_never_hit(name, fault, is_complete).await?;
             }
             self.record_never_held(fault).await?;
         }

@@ -10,12 +10,13 @@ mod scheduler;
 use std::time::{Duration, Instant};
 
 use checker::history::{ObservationRecord, ResourceSample};
-use measure::limits::are_met_at_rest;
+use measure::limits::{Limit, are_met_at_rest};
 use scenarios::plan::Plan;
 
 pub(crate) use self::logs::LogSearch;
 pub(crate) use self::resources::record_held_resources;
 use self::scheduler::SchedulerSampler;
+use crate::cluster::StaleAnchor;
 use crate::judging::measurements::limit_settings;
 use crate::workload::admin::Admin;
 use crate::workload::traffic::Gate;
@@ -99,10 +100,31 @@ impl<'a> Sampler<'a> {
             }
             tokio::time::sleep(SETTLE_POLL).await;
         };
+        self.record_stale_metrics(&at_rest).await?;
         for record in at_rest.into_iter().map(ObservationRecord::Resources) {
             admin.recorder().observe(record).await?;
         }
         self.logs.record(admin).await
+    }
+
+    /// Records the metrics that limits need, and that a member does not have among its others.
+    async fn record_stale_metrics(&self, samples: &[ResourceSample]) -> anyhow::Result<()> {
+        let cluster = self.admin.cluster();
+        if !cluster.tolerates_stale_anchors() {
+            return Ok(());
+        }
+        for family in limit_settings(self.plan)
+            .applicable()
+            .filter_map(Limit::metric)
+        {
+            let lacks = |sample: &ResourceSample| {
+                !sample.metrics.is_empty() && !sample.metrics.contains_key(family)
+            };
+            if samples.iter().any(lacks) {
+                cluster.record_stale(&StaleAnchor::metric(family)).await?;
+            }
+        }
+        Ok(())
     }
 }
 

@@ -1,0 +1,187 @@
+//! Harmless changes of etcd's internals make anchors stale, which neither accuses etcd nor goes unmentioned.
+
+use std::os::unix::fs::PermissionsExt as _;
+
+use crate::regressions::{job, write_build_without, write_scenario};
+use crate::support::{Gauntlet, dir_of, text};
+
+const PUT: &str = "(*applierV3backend).Put\0";
+const RENAMED_PUT: (&str, &str) = (PUT, "(*applierV3backend).Set\0");
+
+/// Writes `./etcd`, a copy of a release in which each text is replaced by one of at most its length.
+fn write_changed_build(gauntlet: &Gauntlet, release: &str, changes: &[(&str, &str)]) {
+    assert!(
+        gauntlet
+            .call(&["etcd", "install", release])
+            .status
+            .success()
+    );
+    let path = gauntlet.call(&["etcd", "path", release]).stdout;
+    let mut image = std::fs::read(String::from_utf8(path).unwrap().trim()).unwrap();
+    for (old, new) in changes {
+        let found: Vec<_> = memchr::memmem::find_iter(&image, old).collect();
+        assert!(!found.is_empty() && new.len() <= old.len(), "{old}");
+        for at in found {
+            image[at..][..new.len()].copy_from_slice(new.as_bytes());
+        }
+    }
+    let path = gauntlet.out.path().join("etcd");
+    std::fs::write(&path, image).unwrap();
+    std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755)).unwrap();
+}
+
+/// The exit code and the headline of one run.
+fn run(gauntlet: &Gauntlet, scenario: &str, store: &str) -> (i32, String) {
+    let (lines, code) = gauntlet.run(&[scenario, "--store", store, "--seed", "1"]);
+    (code, lines[0]["sentence"].as_str().unwrap().to_owned())
+}
+
+#[test]
+fn a_missed_location_is_named_before_the_steps_that_waited_for_it() {
+    let gauntlet = Gauntlet::new();
+    write_scenario(
+        &gauntlet,
+        "step = [
+          { do = 'arm', target = 'm1', fault = 'f', stage = 'before-rename', act = 'kill' },
+          { do = 'restart', when = { hit = 'f', within = '300 ms' }, target = 'm1' },
+        ]
+        cluster.members = 1
+        traffic = { profile = 'writes', clients = 1, rate = 20, time = '300 ms' }",
+    );
+    let (code, sentence) = run(&gauntlet, "mine.toml", "embedded");
+    assert_eq!(code, 2);
+    let location =
+        "Inconclusive: the stage before-rename at the failpoint defragBeforeRename was not reached";
+    assert!(sentence.starts_with(location), "{sentence}");
+}
+
+#[test]
+#[ignore = "needs etcd 3.7.5 and ptrace"]
+fn a_job_passes_and_names_each_kind_of_absent_anchor() {
+    let gauntlet = Gauntlet::new();
+    let changes = [
+        RENAMED_PUT,
+        ("syncWatchersLoop\0", "syncWatchersTurn\0"),
+        ("watch_stream_total", "watch_stream_count"),
+        ("has_leader", "has_master"),
+        ("corrupt cluster", "damaged cluster"),
+        (
+            "finished scheduled compaction",
+            "finished deferred  compaction",
+        ),
+        ("closed old backend file", "closed the backend file"),
+    ];
+    write_changed_build(&gauntlet, "3.7.5", &changes);
+    let scenarios = [
+        "apply-crash",
+        "clients-leave",
+        "health-alarms",
+        "corrupt-compacted",
+        "states-defrag",
+    ];
+    let (code, printed) = job(&gauntlet, &scenarios);
+    assert_eq!(code, 0, "{printed}");
+    for anchor in [
+        "(*applierV3backend).Put (is not in the binary",
+        "slow watchers catch up to 20 ms (is not in the binary)",
+        "the metric etcd_debugging_mvcc_watch_stream_total (is not exported)",
+        "the metric etcd_server_has_leader (is not exported)",
+        "the error text \"corrupt cluster\" (is not in the binary)",
+        "the log message \"finished scheduled compaction\" (is not in the binary)",
+        "the log message \"closed old backend file\" (is not in the binary)",
+        "with 7 stale anchors",
+    ] {
+        assert!(printed.contains(anchor), "{anchor}: {printed}");
+    }
+
+    let (code, printed) = job(&gauntlet, &["apply-crash", "--strict"]);
+    assert_eq!(code, 2, "{printed}");
+    assert!(
+        printed.contains("--strict is set, and the build has 2 stale anchors"),
+        "{printed}"
+    );
+
+    let (code, sentence) = run(&gauntlet, "apply-crash", "./etcd");
+    assert_eq!(code, 2);
+    assert!(
+        sentence.starts_with("Inconclusive: (*applierV3backend).Put is not in"),
+        "{sentence}"
+    );
+}
+
+#[test]
+#[ignore = "needs etcd 3.7.5 and ptrace"]
+fn a_function_that_is_no_longer_called_is_stale_only_in_a_built_in_scenario() {
+    let gauntlet = Gauntlet::new();
+    let unused = (
+        "grpcproxy.(*watchProxyStream).recvLoop\0",
+        "grpcproxy.(*applierV3backend).Put\0",
+    );
+    write_changed_build(&gauntlet, "3.7.5", &[RENAMED_PUT, unused]);
+    let (code, printed) = job(&gauntlet, &["apply-crash"]);
+    assert_eq!(code, 0, "{printed}");
+    assert!(
+        printed.contains("(*applierV3backend).Put (was not reached"),
+        "{printed}"
+    );
+
+    write_scenario(
+        &gauntlet,
+        "step = [{ do = 'arm', target = 'm1', fault = 'f', symbol = '(*applierV3backend).Put', act = 'kill' }]
+        cluster.members = 1
+        traffic = { profile = 'writes', clients = 1, rate = 20, time = '300 ms' }",
+    );
+    let (code, printed) = job(&gauntlet, &["mine.toml"]);
+    assert_eq!(code, 2, "{printed}");
+    assert!(
+        printed.contains("Inconclusive (*applierV3backend).Put was not reached"),
+        "{printed}"
+    );
+}
+
+#[test]
+#[ignore = "needs etcd 3.5.16 and ptrace"]
+fn a_stale_anchor_hides_no_violation() {
+    let gauntlet = Gauntlet::new();
+    let renamed = ("(*RaftCluster).AddMember\0", "(*RaftCluster).PutMember\0");
+    write_changed_build(&gauntlet, "3.5.16", &[renamed]);
+    // With this seed, the last addition is the one with the stage leader-applies.
+    let output = gauntlet.call(&[
+        "ci",
+        "auth-member-crash",
+        "--store=./etcd",
+        "--seed=1",
+        "--bug=14571",
+    ]);
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(output.status.code(), Some(1), "{printed}");
+    assert!(printed.contains("the stage leader-applies"), "{printed}");
+}
+
+#[test]
+#[ignore = "needs etcd 3.7.5"]
+fn a_member_that_skips_its_initial_corruption_check_fails_the_job() {
+    let gauntlet = Gauntlet::new();
+    write_build_without(&gauntlet, "(*corruptionChecker).InitialCheck");
+    let (code, printed) = job(&gauntlet, &["corrupt-periodic"]);
+    assert_eq!(code, 1, "{printed}");
+    assert!(printed.contains("expected an exit"), "{printed}");
+}
+
+#[test]
+#[ignore = "needs etcd releases and ptrace"]
+fn the_newest_releases_have_all_of_the_harnesss_own_anchors() {
+    for release in ["3.5.37", "3.6.17", "3.7.5"] {
+        let gauntlet = Gauntlet::new();
+        write_changed_build(&gauntlet, release, &[]);
+        let args = [
+            "steady",
+            "--store=./etcd",
+            "--members=1",
+            "--for=300ms",
+            "--set=cluster.shrink=true",
+        ];
+        let story = text(&dir_of(&gauntlet.run_sound(&args)).join("story.json"));
+        assert!(!story.contains("\"stale\""), "{release}: {story}");
+    }
+}
