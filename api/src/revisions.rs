@@ -127,6 +127,22 @@ impl ResponseKind {
         }
     }
 
+    /// Whether this is a response of the KV service. etcd's API lets other calls leave their revision unset, as 0; their
+    /// rows only say what its releases do.
+    pub const fn is_key_value(self) -> bool {
+        matches!(
+            self,
+            Self::RangeLinearizable
+                | Self::RangeSerializable
+                | Self::Put
+                | Self::DeleteRange
+                | Self::TxnWrite
+                | Self::TxnReadLinearizable
+                | Self::TxnReadSerializable
+                | Self::Compact
+        )
+    }
+
     /// Whether this kind of response has an exact revision, which orders the request.
     pub fn orders(self) -> bool {
         meaning(self).meaning == Meaning::Exact
@@ -340,7 +356,7 @@ pub static ROWS: &[Row] = rows! {
         ["server/etcdserver/api/v3rpc/maintenance.go:156 at v3.5.16"
          "server/etcdserver/api/v3rpc/maintenance.go:151 at v3.5.1"
          "etcdserver/api/v3rpc/maintenance.go:162 at v3.4.23"]
-        "No header.";
+        "No header, or from 3.8 one without a revision.";
     MoveLeader None
         ["server/etcdserver/api/v3rpc/maintenance.go:251 at v3.5.16"
          "server/etcdserver/api/v3rpc/maintenance.go:246 at v3.5.1"

@@ -112,7 +112,7 @@ fn impossible_value(old: &Value, field: &FieldDescriptor) -> Value {
         (Value::Number(number), _) => json!(number.as_i64().unwrap() ^ OFFSET as i64),
         (_, Kind::Bytes | Kind::String) => json!("invented"),
         (Value::String(number), _) => json!((number.parse::<u64>().unwrap() ^ OFFSET).to_string()),
-        _ if field.name() == "lease" => json!(OFFSET.to_string()),
+        _ if ["lease", "leader_id"].contains(&field.name()) => json!(OFFSET.to_string()),
         _ => json!(OFFSET),
     }
 }

@@ -128,6 +128,7 @@ const FIELDS: &[(&str, &str, i32, i32)] = &[
     ("etcdserverpb.ResponseHeader", "member_id", 2, 4),
     ("etcdserverpb.ResponseHeader", "revision", 3, 3),
     ("etcdserverpb.ResponseHeader", "raft_term", 4, 4),
+    ("etcdserverpb.ResponseHeader", "leader_id", 5, 4),
     ("mvccpb.KeyValue", "key", 1, 12),
     ("mvccpb.KeyValue", "create_revision", 2, 3),
     ("mvccpb.KeyValue", "mod_revision", 3, 3),

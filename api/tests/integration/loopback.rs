@@ -37,6 +37,7 @@ impl Store {
             member_id: u64::MAX,
             revision,
             raft_term: 2,
+            leader_id: 0,
         })
     }
 }

@@ -20,6 +20,9 @@ pub struct ResponseHeader {
     pub revision: i64,
     #[serde(with = "id_string")]
     pub raft_term: u64,
+    /// The leader as the member knew it; 0 if it knew none, and before etcd 3.8.
+    #[serde(default, skip_serializing_if = "is_default", with = "id_string")]
+    pub leader_id: u64,
 }
 
 impl ResponseHeader {

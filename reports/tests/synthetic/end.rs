@@ -99,6 +99,7 @@ fn header(member: &str, revision: i64, raft_term: u64) -> ResponseHeader {
         member_id,
         revision,
         raft_term,
+        leader_id: 0,
     }
 }
 

@@ -113,6 +113,7 @@ impl Store {
             member_id: member_id(member),
             revision: self.revision + ahead,
             raft_term: 3,
+            leader_id: 0,
         }
     }
 

@@ -169,6 +169,7 @@ impl Server {
             member_id: self.id,
             revision: 0,
             raft_term: self.status().term,
+            leader_id: 0,
         }
     }
 

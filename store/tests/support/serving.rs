@@ -32,6 +32,7 @@ impl Host for TestHost {
             member_id: 8,
             revision,
             raft_term: 9,
+            leader_id: 0,
         }
     }
 

@@ -172,6 +172,7 @@ impl Sim {
             member_id: id(member),
             revision,
             raft_term: self.term,
+            leader_id: 0,
         }
     }
 

@@ -13,6 +13,7 @@ pub(super) fn header(h: Option<pb::ResponseHeader>) -> ResponseHeader {
         member_id: h.member_id,
         revision: h.revision,
         raft_term: h.raft_term,
+        leader_id: h.leader_id,
     }
 }
 

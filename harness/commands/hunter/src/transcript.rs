@@ -228,7 +228,8 @@ fn comparable(line: &Line, response: &TwinResponse) -> Option<Value> {
 fn fields_of(value: &Value) -> Value {
     match value {
         Value::Object(fields) => {
-            let fields = fields.iter();
+            // A member omits the leader while it knows none.
+            let fields = fields.iter().filter(|(name, _)| *name != "leaderId");
             Value::from_iter(fields.map(|(name, value)| (name.clone(), fields_of(value))))
         }
         Value::Null => Value::Null,
@@ -239,6 +240,17 @@ fn fields_of(value: &Value) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_leader_in_a_header_is_not_compared() {
+        for call in [Call::Put, Call::Status] {
+            let line = Line::new(call, json!({}));
+            let of = |header| comparable(&line, &TwinResponse::Accepted(json!({"header": header})));
+            let plain = of(json!({"revision": "2"}));
+            assert_eq!(of(json!({"revision": "2", "leaderId": "7"})), plain);
+            assert_ne!(of(json!({"revision": "2", "memberId": "7"})), plain);
+        }
+    }
 
     #[test]
     fn responses_are_compared_until_a_write_has_different_outcomes() {

@@ -26,6 +26,8 @@ const VARIABLE_FIELDS: &[&str] = &[
     "compactRevision",
     "compact_revision",
 ];
+/// Fields of which not even the presence is stable: a member omits the leader while it knows none.
+const IGNORED_FIELDS: &[&str] = &["leaderId", "leader_id"];
 const REVISION_FIELDS: &[&str] = &[
     "revision",
     "rev",
@@ -75,6 +77,7 @@ impl Normaliser<'_> {
     pub(super) fn apply(&self, field: &str, json: &mut Value) {
         match json {
             Value::Object(fields) => {
+                fields.retain(|name, _| !IGNORED_FIELDS.contains(&name.as_str()));
                 fields
                     .iter_mut()
                     .for_each(|(name, value)| self.apply(name, value));
@@ -147,7 +150,7 @@ mod tests {
         names.add(77, "m2");
         names.add(88, "m1");
         let mut json = json!({
-            "header": {"revision": "41", "raftTerm": "3"},
+            "header": {"revision": "41", "raftTerm": "3", "leaderId": "77", "leader_id": "88"},
             "members": [{"ID": "77"}, {"ID": "88"}],
             "key": "YQA=",
             "errors": ["memberID:77 \u{a0}size:770"],
