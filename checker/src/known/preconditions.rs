@@ -283,6 +283,8 @@ preconditions! {
         = crash_states::split_checkpoint, kind: Event, crash: Never, carries: Common;
     SnapshotSinceLogin "snapshot-since-login" "the finding cites a login, and its member received a snapshot between that login and the finding"
         = snapshots::snapshot_since_login, kind: Event, crash: Never, carries: Common;
+    OverloadedSinceSnapshot "overloaded-since-snapshot" "a faulty member's last write before the finding was rejected with \"too many requests\", and since it received a snapshot, it has not restarted and no member has acknowledged a write"
+        = snapshots::overloaded_since_snapshot, kind: Response, crash: Never, carries: Common;
 }
 
 impl Precondition {

@@ -1,11 +1,16 @@
 //! Preconditions about the snapshots that members received from their leader.
 
+use api::errors::is_too_many_requests;
+
 use super::effects::{describe, of_kind};
 use super::membership::{describe_join, joins};
-use super::{Trigger, all_effects, cited, is_concerned, is_faulty, keeps_away, step, steps};
+use super::{
+    SECOND_NS, Trigger, all_effects, cited, is_concerned, is_faulty, keeps_away, step, steps,
+};
+use crate::checks::allowed::CLOCKS_NS;
 use crate::history::{EffectKind, ProcessEvent, ProcessEventKind, Request};
 use crate::known::members;
-use crate::run::{Run, released};
+use crate::run::{Class, Run, released};
 use crate::verdict::Finding;
 
 pub(super) fn received_snapshot(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
@@ -100,6 +105,41 @@ pub(super) fn installing_snapshot(run: &Run<'_>, finding: &Finding, since: u64) 
         return None;
     }
     Some(describe(received, "began to install a snapshot"))
+}
+
+/// etcd updates the applied index that limits proposals with each entry, but not with a snapshot. So the next entry ends
+/// the rejections, once it has reached the member.
+pub(super) fn overloaded_since_snapshot(
+    run: &Run<'_>,
+    finding: &Finding,
+    since: u64,
+) -> Option<Trigger> {
+    let ([member], Some(at)) = (&finding.members[..], finding.at) else {
+        return None;
+    };
+    let writes = || run.all_ops().filter(|op| op.request.writes());
+    let own = writes().filter(|op| op.member == member && op.ret.is_some_and(|ret| ret <= at));
+    let rejected = own.max_by_key(|op| op.ret)?;
+    if !rejected.failed_with(is_too_many_requests) {
+        return None;
+    }
+    let received = of_kind(run, EffectKind::ReceivedSnapshot, since)
+        .rfind(|effect| effect.member == *member && effect.at <= rejected.call)?;
+    let has_restarted = run
+        .all_processes()
+        .any(|event| event.member == *member && (received.at..rejected.call).contains(&event.at));
+    let has_later_entry = writes().any(|op| {
+        op.class == Class::Ok
+            && op.call > received.at + CLOCKS_NS
+            && op.latest() + SECOND_NS < rejected.call
+    });
+    if has_restarted || has_later_entry {
+        return None;
+    }
+    Some(describe(
+        received,
+        "received a snapshot that no write followed",
+    ))
 }
 
 pub(super) fn deleted_snapshot(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {

@@ -31,7 +31,7 @@ use crate::cluster::StaleAnchor;
 use crate::workload::admin::{ASK_LIMIT, Delivery, Sender};
 use crate::workload::setup::grant;
 
-const KEY: &str = "gauntlet/request";
+pub(super) const KEY: &str = "gauntlet/request";
 
 /// The name of the user and of the role that auth requests refer to.
 const ACCOUNT: &str = "gauntlet-request";
@@ -327,7 +327,14 @@ impl Nemesis {
             ErrorKind::Decision => (unmet(error), earlier.may_have_applied),
             ErrorKind::Rejection => {
                 earlier.may_have_applied |= is_unknown;
-                let steadiness = self.judge_rejection(&mut earlier.streak, member, request, &error);
+                let is_overloaded = errors::is_too_many_requests(*code, message);
+                let steadiness = self.judge_rejection(
+                    &mut earlier.streak,
+                    member,
+                    request,
+                    &error,
+                    is_overloaded,
+                );
                 match steadiness.await? {
                     Steadiness::Steady(error) => (unmet(error), earlier.had_no_response),
                     Steadiness::Unproven(why) => {

@@ -7,12 +7,13 @@
 use std::time::{Duration, Instant};
 
 use api::errors::{self, code, messages};
-use checker::history::{ClusterRequest, ErrorOrigin, Outcome, Request};
+use checker::history::{ClusterRequest, ErrorOrigin, Outcome, Purpose, RangeRequest, Request};
 use checker::run::{Class, class_of, is_last_word};
 use checker::verdict::constant_words;
 use scenarios::bugs;
 use scenarios::plan::{RequestStep, Target};
 
+use super::probes::KEY;
 use super::{Nemesis, STEP_LIMIT, is_unavailable};
 
 /// For how long a member must repeat a rejection. etcd rejects some requests until it has been connected for 5 s.
@@ -67,6 +68,8 @@ pub(super) fn kind_of_error(
         errors::is_not_leader(code, message) && !matches!(step.target, Target::Follower(_));
     if is_decision {
         ErrorKind::Decision
+    } else if errors::is_too_many_requests(code, message) {
+        ErrorKind::Rejection
     } else if may_have_lost_leadership
         || matches!(code, code::CANCELLED | code::DEADLINE_EXCEEDED)
         || is_unavailable(message)
@@ -149,13 +152,15 @@ impl Nemesis {
 
     /// Adds a rejection to the streak. It is steady if it has lasted without a fault or starvation, and still comes
     /// after all members have applied a new entry. For the addition of a member, [dispensable
-    /// voters](Self::dispensable_voters) may be down.
+    /// voters](Self::dispensable_voters) may be down. A member that claims to be overloaded must instead have served a
+    /// linearizable read, which proves that it has no backlog; a new entry could end its error.
     pub(super) async fn judge_rejection(
         &self,
         streak: &mut Option<RejectionStreak>,
         member: &str,
         request: &Request,
         error: &str,
+        is_overloaded: bool,
     ) -> anyhow::Result<Steadiness> {
         const TOO_SHORT: Steadiness = Steadiness::Unproven("not steadily");
         let cluster = self.admin.cluster();
@@ -199,6 +204,15 @@ impl Nemesis {
             return Ok(Steadiness::Unproven(
                 "while the machine starved members of CPU",
             ));
+        }
+        if is_overloaded {
+            let read = Request::Range(RangeRequest {
+                key: KEY.into(),
+                ..RangeRequest::default()
+            });
+            let outcome = self.admin.ask(Purpose::Watchdog, 0, member, read).await?;
+            current.is_confirmed = outcome.response().is_some();
+            return Ok(TOO_SHORT);
         }
         self.wait_for_commit().await?;
         // The rejection may be about another member, such as a learner that still receives a snapshot.
@@ -256,7 +270,7 @@ mod tests {
             (14, "etcdserver: no leader", NoResponse),
             (14, "etcdserver: leader changed", NoResponse),
             (9, "etcdserver: not leader", NoResponse),
-            (2, "etcdserver: too many requests", NoResponse),
+            (2, "etcdserver: too many requests", Rejection),
             (2, "raft proposal dropped", NoResponse),
             (2, "context deadline exceeded", NoResponse),
             (4, "a message that no table has", NoResponse),
