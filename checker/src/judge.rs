@@ -1,9 +1,10 @@
 //! Runs every check on a run and decides its verdict.
 //!
 //! Data flows one way. The checks report findings and gaps. If members are damaged, the checks also judge the `rest` of the
-//! run. `rulings` rules once on each violation, from that, the known bugs and the `excuses`. `decision` derives the verdicts
-//! and the exit code from all of these. `parts` merges the parts of a run.
+//! run. `rulings` rules once on each violation, from that, the known bugs and the `excuses`. `changes` separates what is only changed
+//! behaviour. `decision` derives the verdicts and the exit code from all of these. `parts` merges the parts of a run.
 
+mod changes;
 mod decision;
 mod defective;
 mod early_end;
@@ -176,7 +177,10 @@ pub fn judge_restored(
     before.operations.clear();
     for check in &mut before.checks {
         check.figures.clear();
-        check.coverage = Coverage::default();
+        check.coverage = Coverage {
+            changed: std::mem::take(&mut check.coverage.changed),
+            ..Coverage::default()
+        };
         check.coverage.add_judged(
             usize::from(check.verdict == Verdict::Holds),
             DISCARDED_HISTORY,
@@ -285,11 +289,12 @@ fn judge_reports(
         let guarantee = report.guarantee;
         let ruled = violations.iter().zip(&rulings.each);
         let own = ruled.filter(|(violation, _)| violation.guarantee == guarantee);
+        let own: Vec<_> = own
+            .map(|(violation, ruling)| (violation.finding, ruling))
+            .collect();
         decide_check(&Evidence {
-            report,
-            violations: own
-                .map(|(violation, ruling)| (violation.finding, ruling))
-                .collect(),
+            report: &changes::separate(report, &own),
+            violations: own,
             is_required: options.tests.contains(&guarantee)
 && !is_tested_elsewhere(run, guarantee)
 // A stale anchor may be all that the scenario's expectations were about.

@@ -1,6 +1,7 @@
 //! Verdicts and findings of single checks, and the judgement of a whole run.
 
 mod assumption;
+mod change;
 mod circumstances;
 mod coverage;
 mod finding_kind;
@@ -12,6 +13,7 @@ use std::collections::HashSet;
 use serde::{Deserialize, Serialize};
 
 pub use self::assumption::Assumption;
+pub use self::change::Change;
 pub use self::circumstances::{Circumstances, FailurePhase, WindowIdentity, constant_words};
 pub(crate) use self::circumstances::{FileChange, Lost};
 pub use self::coverage::{Cases, Coverage, RuleOff};
@@ -229,6 +231,10 @@ pub struct Facts {
     /// For a violation: whether it is etcd's own detection of diverged data.
     #[serde(skip_serializing_if = "is_default")]
     pub follows_violation: bool,
+    /// The violated rule, if it was only observed on releases that are older than the run's build. Unless the finding has
+    /// a known cause, the verdict lists it as a [`Change`] instead.
+    #[serde(skip_serializing_if = "is_default")]
+    pub observed_rule: Option<String>,
 }
 
 /// The classification of a finding, independent of its keys, revisions and members.
@@ -526,6 +532,11 @@ impl Judgement {
             .filter(|check| check.guarantee == Guarantee::ProcessStaysUp)
             .flat_map(|check| &check.findings)
             .filter(|finding| finding.is_allowed_exit())
+    }
+
+    /// How the build differs from the known releases without violating a guarantee, once for each rule.
+    pub fn changes(&self) -> impl Iterator<Item = &Change> {
+        self.checks.iter().flat_map(|check| &check.coverage.changed)
     }
 
     pub fn broken(&self) -> impl Iterator<Item = Guarantee> {

@@ -144,6 +144,9 @@ fn render<'s>(story: &'s Story, report: &str, again: &str, limits: &Limits) -> T
     }
     write_steps(&mut text, story, limits);
     text.list_row("Stale", &story.stale);
+    for change in &story.changed {
+        text.row("Changed", &limits.shorten(&change.to_string()));
+    }
     let mut gaps = story.not_covered.clone();
     // A list drops what is in brackets, but these names are what a pass must show.
     for gap in gaps.extract_if(.., |gap| is_pass && gap.starts_with(UNREACHED_FAILPOINTS)) {

@@ -38,6 +38,9 @@ fn each_check(text: &mut Text<'_>, judgement: &Judgement, recorded: Option<&Reco
         {
             text.paragraph(&" ".repeat(16), &format!("off: {} ({})", off.rule, off.why));
         }
+        for change in &check.coverage.changed {
+            text.paragraph(&" ".repeat(16), &format!("changed behaviour: {change}"));
+        }
         let explains = matches!(check.verdict, Verdict::Violated | Verdict::Inconclusive);
         if let (true, Some(finding)) = (explains, check.findings.first()) {
             if finding.title != check.summary {

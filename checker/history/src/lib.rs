@@ -147,6 +147,7 @@ pub const SCHEMA_MAJOR: u32 = 1;
 ///   states. A crash's lines are separated from the log lines that interrupted them. `exhausted` has the `pid` 0 if
 ///   another store responded at a member's address. The effects `timed_out_revocations` and `left_out`. A process that was
 ///   killed during a crash has `last_lines`.
+/// * 1.18: a header's `leader_id`, `coverage.changed`, `facts.observed_rule`, and the story's `changed`.
 ///
 /// `plan.toml` has its own version. It has rounds from 1.5, `under_test` and `limits` from 1.7, `more_rounds` from 1.8,
 /// and crash states from 1.9. From 1.10 it has the event `writes`, `delay_threads`, `restore_options`,
@@ -157,8 +158,8 @@ pub const SCHEMA_MAJOR: u32 = 1;
 ///
 /// `results.json` has its own version too. It has `scope` and `comparison` from 1.1, `lines` and `related` from 1.2,
 /// `not_checked`, `allowance` and `by_design` from 1.3, and `strict_searches` from 1.4. From 1.5, a comparison has
-/// `runs`, `failures`, `time_uses` and `line_counts`.
-pub const SCHEMA_MINOR: u32 = 17;
+/// `runs`, `failures`, `time_uses` and `line_counts`. From 1.6, a run has `changed`.
+pub const SCHEMA_MINOR: u32 = 18;
 
 pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()

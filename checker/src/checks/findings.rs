@@ -15,6 +15,8 @@ pub(super) struct Rule {
     field: &'static str,
     /// The general statement; empty if each finding states its own.
     text: &'static str,
+    /// If the rule goes beyond etcd's documentation: what the known releases were observed to do.
+    observed: Option<&'static str>,
     assumes: Option<Assumption>,
     request: &'static str,
     case: &'static str,
@@ -27,11 +29,24 @@ impl Rule {
             kind,
             field,
             text,
+            observed: None,
             assumes: None,
             request: "",
             case: "",
             skipped: None,
         }
+    }
+
+    /// Declares that the rule comes from observing etcd's releases, and not from its documentation. A newer build that
+    /// differs has [changed its behaviour](crate::verdict::Change), and violates nothing.
+    pub(super) const fn observed(self) -> Self {
+        self.observed_as(self.text)
+    }
+
+    /// Like [`Self::observed`], for the part of the rule that `statement` describes.
+    pub(super) const fn observed_as(mut self, statement: &'static str) -> Self {
+        self.observed = Some(statement);
+        self
     }
 
     /// Declares that a finding may be only a consequence if this assumption is proven false.
@@ -83,13 +98,15 @@ impl Rule {
     }
 }
 
-/// Defines rules. A row is a statement and, for each rule that has it, a name, a kind, a field and an assumption.
+/// Defines rules. A row is a statement and, for each rule that has it, a name, a kind, a field, an assumption, and
+/// `as observed` if it is [not documented](Rule::observed).
 macro_rules! rules {
-    ($($text:literal $($(#[$doc:meta])* $name:ident $kind:ident $($field:literal)? $(if $assumed:ident)?),+;)+) => {$($(
+    ($($text:literal $($(#[$doc:meta])* $name:ident $kind:ident $($field:literal)? $(if $assumed:ident)? $(as $origin:ident)?),+;)+) => {$($(
         $(#[$doc])*
         pub(super) const $name: $crate::checks::findings::Rule =
             $crate::checks::findings::Rule::new($crate::verdict::FindingKind::$kind, concat!($($field)?), $text)
-                $(.assuming($crate::verdict::Assumption::$assumed))?;
+                $(.assuming($crate::verdict::Assumption::$assumed))?
+                $(.$origin())?;
     )+)+};
 }
 pub(super) use rules;
@@ -115,6 +132,7 @@ struct Violation {
 #[derive(Default)]
 pub(super) struct Findings {
     judged_earlier: Judged,
+    is_newer_build: bool,
     violations: Vec<Violation>,
     inconclusive: Vec<Finding>,
     remarks: Vec<Finding>,
@@ -130,6 +148,7 @@ impl Findings {
     pub(super) fn new(run: &Run<'_>) -> Self {
         Self {
             judged_earlier: run.earlier.judged.clone(),
+            is_newer_build: run.conformance.is_newer_build,
             ..Self::default()
         }
     }
@@ -269,7 +288,22 @@ impl Findings {
     }
 
     pub(super) fn has_violation(&self) -> bool {
-        !self.violations.is_empty()
+        self.is_violated_by(self)
+    }
+
+    /// Whether the findings of a part of the run have a violation that is more than changed behaviour.
+    pub(super) fn is_violated_by(&self, part: &Self) -> bool {
+        part.violations()
+            .any(|(rule, _)| self.waived(rule).is_none())
+    }
+
+    /// The statement of a rule that does not bind the run's build: an observed rule, on a build newer than the known releases.
+    fn waived(&self, rule: Rule) -> Option<&'static str> {
+        if self.is_newer_build {
+            rule.observed
+        } else {
+            None
+        }
     }
 
     /// Adds a reason why the guarantee, or a part of it, could not be judged.
@@ -327,12 +361,22 @@ impl Findings {
         if not_run.is_some() {
             self = Self::default();
         }
-        let mut findings = Vec::from_iter(
-            self.violations
-                .into_iter()
-                .map(|violation| violation.finding),
-        );
+        // Changed behaviour does not make a check apply.
+        if self.not_run.is_some() && !self.has_violation() {
+            self.coverage = Coverage::default();
+            self.inconclusive.clear();
+        }
+        let mut findings = Vec::new();
+        for Violation {
+            rule, mut finding, ..
+        } in std::mem::take(&mut self.violations)
+        {
+            finding.facts.observed_rule = self.waived(rule).map(str::to_owned);
+            findings.push(finding);
+        }
         sort_by_harm(&mut findings, false);
+        // A report is truncated at its end, which must not cost it a violation of a documented rule.
+        findings.sort_by_key(|finding| finding.facts.observed_rule.is_some());
         self.inconclusive.extend(self.coverage.open_gaps());
         let rest = if self.inconclusive.is_empty() {
             Verdict::Holds

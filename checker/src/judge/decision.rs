@@ -111,7 +111,7 @@ fn standing(violations: &[(&Finding, &Ruling)]) -> Vec<Finding> {
                 finding.facts.resembles.clone_from(resembled);
                 standing.push(finding);
             }
-            Ruling::SetAside(_) => {}
+            Ruling::SetAside(_) | Ruling::Changed(_) => {}
         }
     }
     standing.sort_by_key(|finding| finding.issue.is_some());
@@ -124,7 +124,7 @@ fn set_aside(violations: &[(&Finding, &Ruling)]) -> Option<Finding> {
         .iter()
         .filter_map(|(finding, ruling)| match ruling {
             Ruling::SetAside(cause) => Some((finding, cause)),
-            Ruling::Known(_) | Ruling::Stands | Ruling::New(_) => None,
+            Ruling::Known(_) | Ruling::Stands | Ruling::New(_) | Ruling::Changed(_) => None,
         })
         .peekable();
     let (first, cause) = excused.peek()?;

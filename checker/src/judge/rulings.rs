@@ -1,4 +1,4 @@
-//! Rules once on each violation: it is a known bug, is set aside by an excuse, or stands.
+//! Rules once on each violation: it is a known bug, is set aside by an excuse, is changed behaviour, or stands.
 //!
 //! A violation that is set aside is not a pass either, so its check is at best inconclusive.
 
@@ -19,6 +19,8 @@ pub(super) enum Ruling {
     Stands,
     /// The violation is new. It has the symptom of the bugs with these names, if any.
     New(Vec<String>),
+    /// The build is newer than the releases on which this rule was observed, and nothing else explains the difference.
+    Changed(String),
 }
 
 #[derive(Default)]
@@ -88,6 +90,7 @@ pub(super) fn rule(
                 violation,
                 candidates,
                 has_excuse: is_unsynced(violation)
+                    || violation.finding.facts.observed_rule.is_some()
                     || excuse_for(violation).is_some()
                     || bug_of_damage(violation).is_some(),
             }),
@@ -141,6 +144,12 @@ pub(super) fn rule(
                 }
                 rulings.attribute(violation, &excuse.cause)
             }
+            (_, Attribution::Candidates(candidates))
+                if let Some(rule) = &violation.finding.facts.observed_rule
+                    && (candidates.is_empty() || by_scenario.is_empty()) =>
+            {
+                Ruling::Changed(rule.clone())
+            }
             (_, Attribution::Candidates(_)) if !by_scenario.is_empty() => Ruling::Stands,
             (_, Attribution::Candidates(_)) => {
                 rulings.new += 1;
@@ -175,8 +184,9 @@ fn gather_excuses(
     let mut proven = Vec::new();
     // Members that differ are the most direct proof, so reasons cite the later checks first.
     for (violation, attribution) in cases.iter().rev() {
-        // A violation that may itself be a consequence proves nothing.
-        if violation.finding.facts.assumes.is_some() {
+        // A violation that may itself be a consequence, or only changed behaviour, proves nothing.
+        let facts = &violation.finding.facts;
+        if facts.assumes.is_some() || facts.observed_rule.is_some() {
             continue;
         }
         for bug in attribution.excuses() {

@@ -53,6 +53,9 @@ pub(crate) fn sentence(judgement: &Judgement, tainted: &BTreeSet<Guarantee>) -> 
             Some(guarantee) => {
                 format!("{verdict} ({guarantee}: {}){possible}", guarantee.promise())
             }
+            None if judgement.changes().next().is_some() => {
+                format!("{verdict}, with changed behaviour")
+            }
             None => verdict.to_owned(),
         };
     }

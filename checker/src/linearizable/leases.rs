@@ -49,8 +49,10 @@ impl Leases {
                         .or_default()
                         .push((op.ret, op.call));
                 }
-                (Role::MaybeWrite, Request::LeaseGrant { id, .. }) => {
-                    this.maybe_grants.entry(*id).or_default().push(index);
+                (Role::MaybeWrite, Request::LeaseGrant { .. })
+                    if let Some(lease) = lease_of(op) =>
+                {
+                    this.maybe_grants.entry(lease).or_default().push(index);
                 }
                 (Role::MaybeWrite, Request::LeaseRevoke { id }) => {
                     this.maybe_revokes.entry(*id).or_default().push(index);

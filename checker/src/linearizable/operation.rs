@@ -199,6 +199,15 @@ pub(super) fn role(request: &Request, seen: CallResult<'_>) -> Result<Role, &'st
         return Ok(Role::BareCompaction((*revision).max(1)));
     }
     let revision = response.header().map_or(0, |header| header.revision);
+    // A grant may leave its revision unset, and then has no known position.
+    if revision == 0
+        && matches!(
+            (request, response),
+            (Request::LeaseGrant { .. }, Response::LeaseGrant { .. })
+        )
+    {
+        return Ok(Role::MaybeWrite);
+    }
     if revision < 1 && !matches!(request, Request::LeaseKeepAlive { .. }) {
         return Err("has a revision below 1");
     }

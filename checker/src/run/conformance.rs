@@ -46,6 +46,9 @@ pub struct Conformance {
     /// The version with which members first start; empty if the store is not etcd.
     /// [`About::releases`](super::About::releases) has later ones.
     pub release: String,
+    /// Whether a member runs a build of etcd that is newer than the known releases. Rules that were only observed on
+    /// those then find [changed behaviour](crate::verdict::Change) instead of violations.
+    pub is_newer_build: bool,
     /// The flags that the plan passes to every member, besides gauntlet's own.
     pub flags: Vec<String>,
     /// The flags that follow [`Self::flags`] on single members, by member name.

@@ -2,12 +2,15 @@
 
 mod carry;
 
+use api::revisions::ResponseKind;
 use hashbrown::HashMap;
 
 pub(crate) use self::carry::select_counters;
 use crate::history::{
-    LockRequest, Request, Response, ResponseHeader, Service, StatusResponse, WatchDelivery,
+    LockRequest, MaintenanceRequest, Request, Response, ResponseHeader, Service, StatusResponse,
+    WatchDelivery,
 };
+use crate::model::is_serializable;
 use crate::run::{Op, Run};
 
 /// The header of a response or watch message. The member filled it in between `op.call` and `at`.
@@ -38,14 +41,42 @@ impl<'a> Reading<'a> {
                 ))
     }
 
-    /// The member's revision during the request, if the header is meant to have it.
+    /// The row of [`api::revisions`] for a call of the KV service, or another call that goes through Raft.
+    pub(crate) fn kind(&self) -> Option<ResponseKind> {
+        use MaintenanceRequest as M;
+        Some(match self.op.request {
+            Request::Range(range) => ResponseKind::range(range.serializable),
+            Request::Txn(txn) if is_serializable(txn) => ResponseKind::TxnReadSerializable,
+            Request::Txn(txn) => ResponseKind::txn(txn.ops().any(|op| op.writes()), true),
+            Request::Put(_) => ResponseKind::Put,
+            Request::Delete(_) => ResponseKind::DeleteRange,
+            Request::Compact { .. } => ResponseKind::Compact,
+            Request::LeaseGrant { .. } => ResponseKind::LeaseGrant,
+            Request::LeaseRevoke { .. } => ResponseKind::LeaseRevoke,
+            Request::Authenticate { .. } => ResponseKind::Authenticate,
+            Request::Auth(_) => ResponseKind::AuthChange,
+            Request::Accounts(_) => ResponseKind::AuthRead,
+            Request::Maintenance(M::AlarmList | M::AlarmRaise { .. } | M::AlarmClear { .. }) => {
+                ResponseKind::Alarm
+            }
+            Request::Maintenance(M::DowngradeValidate { .. } | M::DowngradeEnable { .. }) => {
+                ResponseKind::Downgrade
+            }
+            _ => return None,
+        })
+    }
+
+    pub(crate) fn is_key_value(&self) -> bool {
+        self.kind().is_some_and(ResponseKind::is_key_value)
+    }
+
+    /// The member's revision during the request, if the header has it. Outside the key-value calls, 0 means unset.
     pub(crate) fn revision(&self) -> Option<i64> {
         let revision = self.header.revision;
         let has_revision = match self.op.request {
             Request::Watch(_) | Request::Lock(LockRequest::Observe { .. }) => false,
             Request::Txn(txn) => txn.by == Service::Kv,
-            Request::Cluster(_) => revision != 0,
-            _ => !self.omits_header(),
+            _ => revision != 0 || self.is_key_value(),
         };
         has_revision.then_some(revision)
     }
@@ -138,7 +169,12 @@ fn readings<'a>(run: &'a Run<'a>) -> impl Iterator<Item = Reading<'a>> {
     });
     let identity = |message: &WatchDelivery| {
         let header = &message.response.header;
-        (header.cluster_id, header.member_id, header.raft_term)
+        (
+            header.cluster_id,
+            header.member_id,
+            header.raft_term,
+            header.leader_id,
+        )
     };
     let messages = run.watches.iter().flat_map(move |watch| {
         let repeats = watch

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Finding, Gap, Verdict};
+use super::{Change, Finding, Gap, Verdict};
 use crate::history::is_default;
 
 /// The cases that a check judged, and the cases that it left out. Empty in verdicts of format 1.7 and older.
@@ -16,6 +16,9 @@ pub struct Coverage {
     /// Empty in verdicts of format 1.9 and older.
     #[serde(skip_serializing_if = "is_default")]
     pub rules_off: Vec<RuleOff>,
+    /// The observed rules that a newer build does not follow. From format 1.18 on.
+    #[serde(skip_serializing_if = "is_default")]
+    pub changed: Vec<Change>,
 }
 
 /// A rule that the store or its configuration turned off.
@@ -97,6 +100,9 @@ impl Coverage {
             if self.rules_off.iter().all(|known| known.rule != off.rule) {
                 self.rules_off.push(off);
             }
+        }
+        for change in own.changed {
+            change.add_to(&mut self.changed);
         }
         for Cases { count, what, .. } in &own.judged {
             self.add_judged(*count as usize, what);

@@ -13,7 +13,7 @@ const FUTURE: (i32, &str) = (
 const COMPACTED: (i32, &str) = (11, "etcdserver: mvcc: required revision has been compacted");
 const DOWNGRADING: (i32, &str) = (9, "etcdserver: cluster has a downgrade job in progress");
 
-fn on_etcd(records: &Recorded) -> Run<'_> {
+pub(super) fn on_etcd(records: &Recorded) -> Run<'_> {
     let mut run = Run::of(records, About::default());
     run.conformance = Conformance::full();
     run.conformance.release = "3.7.4".into();
@@ -49,7 +49,7 @@ fn merge(value: &mut Value, changes: &Value) {
 }
 
 /// Records a successful request. The header is correct unless `fields` changes it.
-fn call(sim: &mut Sim, member: &str, request: Value, fields: &Value) {
+pub(super) fn call(sim: &mut Sim, member: &str, request: Value, fields: &Value) {
     let id = sim.invoke(member, None, from_value(request).unwrap());
     let mut response = json!({"header": sim.header(member)});
     merge(&mut response, fields);
@@ -68,7 +68,7 @@ fn fail(sim: &mut Sim, request: Value, end: End) {
     sim.client("m2", None, from_value(request).unwrap(), &[], end);
 }
 
-fn status(sim: &mut Sim, member: &str, changes: &Value) {
+pub(super) fn status(sim: &mut Sim, member: &str, changes: &Value) {
     let index = sim.index.to_string();
     let mut response = json!({
         "op": "status", "version": "3.7.4", "leader": id("m1").to_string(),
@@ -83,7 +83,7 @@ fn status(sim: &mut Sim, member: &str, changes: &Value) {
     );
 }
 
-fn write(sim: &mut Sim, member: &str) {
+pub(super) fn write(sim: &mut Sim, member: &str) {
     for _ in 0..3 {
         let value = sim.now.to_string();
         sim.put(member, "k", &value);
@@ -117,7 +117,11 @@ fn each_impossible_status_field_is_reported() {
         (json!({"raft_term": 1}), "term raft_term"),
         (json!({"raft_term": 3}), "term raft_term"),
         (
-            json!({"header": {"revision": 0}}),
+            json!({"header": {"leader_id": "987654"}}),
+            "leader leader_id",
+        ),
+        (
+            json!({"header": {"revision": -1}}),
             "header-revision revision",
         ),
         (
@@ -174,6 +178,60 @@ fn status_may_be_stale_and_is_not_atomic() {
             &json!({"raft_applied_index": "14", "db_size": 4096, "db_size_in_use": 8192, "db_size_quota": 65536}),
         );
     }));
+}
+
+#[test]
+fn only_key_value_calls_need_a_revision() {
+    let unset = |request: Value, mut response: Value| {
+        response["header"] = json!({"revision": 0});
+        violations(&surround(|sim| call(sim, "m2", request, &response)))
+    };
+    let maintenance = |call| json!({"op": "maintenance", "call": call});
+    let hash = json!({"op": "hash_kv", "hash": 1, "compact_revision": -1, "hash_revision": 4});
+    for (request, response) in [
+        (
+            maintenance("snapshot"),
+            json!({"op": "snapshot", "bytes": 544}),
+        ),
+        (maintenance("defragment"), json!({"op": "defragment"})),
+        (
+            json!({"op": "maintenance", "call": "hash_kv", "revision": 0}),
+            hash,
+        ),
+        (
+            json!({"op": "lease_list"}),
+            json!({"op": "leases", "leases": []}),
+        ),
+        (
+            json!({"op": "accounts", "of": "users"}),
+            json!({"op": "accounts", "listed": []}),
+        ),
+    ] {
+        assert_eq!(unset(request.clone(), response), [""; 0], "{request}");
+    }
+    let range = json!({"op": "range", "kvs": [], "count": 0});
+    assert_eq!(
+        unset(json!({"op": "range", "key": "a"}), range),
+        ["header-revision revision"]
+    );
+}
+
+#[test]
+fn the_leader_in_a_header_may_be_unknown_but_is_unique_in_a_term() {
+    let name = |leaders: [u64; 2]| {
+        violations(&surround(|sim| {
+            for leader in leaders {
+                status(
+                    sim,
+                    "m2",
+                    &json!({"header": {"leader_id": leader.to_string()}}),
+                );
+            }
+        }))
+    };
+    assert_eq!(name([id("m1"), 0]), [""; 0]);
+    assert_eq!(name([id("m1"), id("m1")]), [""; 0]);
+    assert_eq!(name([id("m1"), id("m3")]), ["leader leader_id"]);
 }
 
 #[test]

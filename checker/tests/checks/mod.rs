@@ -4,6 +4,7 @@ mod accounts;
 mod attribution;
 mod auth_consistent;
 mod boundaries;
+mod changes;
 mod consequences;
 mod converges;
 mod crash_reports;

@@ -536,7 +536,8 @@ impl Args {
 /// A key that is equal for runs whose results differ only in numbers, such as times and members.
 fn kind_of_result(outcome: &Outcome, story: &reports::Story) -> String {
     let details = if story.verdict == Verdict::Holds {
-        story.not_covered.join("")
+        let changed: String = story.changed.iter().map(|change| &*change.rule).collect();
+        story.not_covered.join("") + &changed
     } else {
         story.sentence.clone()
     };

@@ -73,6 +73,10 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
             p.small { @if checks.is_empty() { "No check ran." } @else { "Guarantees: " (counts) } }
             @for check in ORDER.iter().flat_map(|(verdict, _)| of(*verdict)) { (line(recorded, check)) }
             (known_bugs(recorded, story))
+            @if !story.changed.is_empty() {
+                h3 #changed { "Changed behaviour" }
+                ul.small { @for change in &story.changed { li { (clip(&change.to_string())) } } }
+            }
             @if !story.not_covered.is_empty() {
                 h3 #not-covered { "Not covered" }
                 ul.small { @for gap in &story.not_covered { li { (clip(gap)) } } }

@@ -67,6 +67,9 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
             @if !story.stale.is_empty() {
                 p.small { "Stale anchors: " (clip(&story.stale.join("; "))) "." }
             }
+            @if let Some(change) = story.changed.first() {
+                p.small { a href="#changed" { "Changed behaviour" } ": " (clip(&change.example)) "." }
+            }
             @if story.verdict == Verdict::Holds && !story.not_covered.is_empty() {
                 p.small { a href="#not-covered" { "Not covered" } ": " (clip(&fit_list(&story.not_covered, LINE))) "." }
             }

@@ -139,6 +139,9 @@ pub struct Story {
     /// A sentence for each member that exited by itself, which a fault allowed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub allowed_exits: Vec<String>,
+    /// How the build differs from the known releases without violating a guarantee.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub changed: Vec<checker::verdict::Change>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -245,6 +248,7 @@ impl Story {
             not_checked: crate::not_checked(judgement),
             not_covered: gaps::of_plan(plan, judgement),
             allowed_exits: about::allowed_exits(judgement),
+            changed: judgement.changes().cloned().collect(),
             ..Self::default()
         };
         if judgement.verdict == Verdict::Holds {

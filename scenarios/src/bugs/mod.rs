@@ -34,7 +34,7 @@ pub(crate) use expect::expectations_of;
 pub use lint::built_in_warnings;
 pub use plant::{Planting, describe, note, plant};
 pub use read::parse;
-pub use releases::{FIRST, NEWEST, Range, Releases};
+pub use releases::{FIRST, NEWEST, Range, Releases, is_newer_than_known, newest_known};
 
 use crate::error::{Error, Problem};
 use crate::names::nearest;

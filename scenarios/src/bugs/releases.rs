@@ -8,13 +8,26 @@ use serde::Deserialize;
 /// The oldest release that the known-bug list covers.
 pub const FIRST: Version = Version::new(3, 4, 0);
 
-/// The newest release of each branch that the known-bug list was verified against.
+/// The newest release of each branch that the known-bug list and the checks' observed rules were verified against.
 pub static NEWEST: [Version; 4] = [
     Version::new(3, 4, 45),
     Version::new(3, 5, 37),
     Version::new(3, 6, 18),
     Version::new(3, 7, 5),
 ];
+
+/// The newest known release of the version's branch, or the newest release overall if that branch is not known.
+pub fn newest_known(version: &Version) -> &'static Version {
+    let mut branches = NEWEST.iter();
+    let own =
+        branches.find(|newest| (newest.major, newest.minor) == (version.major, version.minor));
+    own.unwrap_or(&NEWEST[NEWEST.len() - 1])
+}
+
+/// Whether a version is beyond [`NEWEST`]. A pre-release counts as the release it leads to.
+pub fn is_newer_than_known(version: &Version) -> bool {
+    Version::new(version.major, version.minor, version.patch) > *newest_known(version)
+}
 
 /// A set of etcd releases, as ascending ranges: `["3.4.0..3.4.32", "3.7.0.."]`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]

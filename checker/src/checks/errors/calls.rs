@@ -2,7 +2,9 @@
 
 use api::errors::{RULES, RequestKind, Rule, is_final};
 
+use super::CAUSE;
 use super::validation::{Defect, Limits};
+use crate::checks::findings;
 use crate::history::{MaintenanceRequest, PutRequest, Request, TxnOp};
 use crate::run::{Op, kind_of};
 
@@ -53,6 +55,17 @@ impl<'a> Rejection<'a> {
             _ => Claim::Other,
         };
         is_final(rule.kinds[0], rule.codes[0], rule.message).then_some(Self { op, rule, claim })
+    }
+
+    /// The rule that the error violates if the request cannot have caused it.
+    pub(super) fn cause_rule(&self, limits: &Limits) -> findings::Rule {
+        match self.claim {
+            _ if !self.is_listed() => {
+                CAUSE.observed_as("Each call returns only the errors that are listed for it.")
+            }
+            Claim::Invalid(defect) => limits.qualify(CAUSE, defect),
+            _ => CAUSE,
+        }
     }
 
     /// Whether the error table, which cites each source, lists the error for this kind of request.

@@ -52,10 +52,11 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
         if let Some(response) = op.response() {
             responses += 1;
             if let Some(defect) = validation::certain_defect(op.request, limits) {
+                let rule = limits.qualify(INVALID, defect);
                 let defect = defect.describe();
                 report(
                     findings,
-                    INVALID.in_case(defect),
+                    rule.in_case(defect),
                     op,
                     format_args!("succeeded, although it has {defect}"),
                 );
@@ -65,7 +66,12 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
         } else if let Some(rejection) = Rejection::of(op) {
             errors += 1;
             match calls::objection(&rejection, limits) {
-                Some(objection) => rejected(findings, CAUSE, &rejection, objection),
+                Some(objection) => rejected(
+                    findings,
+                    rejection.cause_rule(limits),
+                    &rejection,
+                    objection,
+                ),
                 None => plausible.push(rejection),
             }
         }

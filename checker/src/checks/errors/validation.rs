@@ -3,6 +3,7 @@
 
 use std::ops::{RangeBounds as _, RangeInclusive};
 
+use crate::checks::findings::Rule;
 use crate::history::{Bytes, DeleteRequest, PutRequest, Request, TxnOp, TxnRequest};
 use crate::model::bounds;
 use crate::run::{Op, OptionalRule, Run};
@@ -19,6 +20,8 @@ const MESSAGE_BYTES: usize = 256;
 pub(super) struct Limits {
     txn_ops: RangeInclusive<usize>,
     min_request_bytes: usize,
+    has_default_txn_ops: bool,
+    has_default_request_bytes: bool,
 }
 
 impl Limits {
@@ -38,6 +41,21 @@ impl Limits {
         Self {
             txn_ops: limit("max-txn-ops", DEFAULT_TXN_OPS),
             min_request_bytes: *limit("max-request-bytes", DEFAULT_REQUEST_BYTES).start(),
+            has_default_txn_ops: !flags.has("max-txn-ops"),
+            has_default_request_bytes: !flags.has("max-request-bytes"),
+        }
+    }
+
+    /// Marks a rule as observed if its verdict on this defect rests on a default limit.
+    pub(super) fn qualify(&self, rule: Rule, defect: Defect) -> Rule {
+        match defect {
+            Defect::TooManyOps if self.has_default_txn_ops => {
+                rule.observed_as("By default, a transaction may have 128 operations.")
+            }
+            Defect::TooLarge if self.has_default_request_bytes => {
+                rule.observed_as("By default, a request may have 1.5 MiB.")
+            }
+            _ => rule,
         }
     }
 }

@@ -41,7 +41,9 @@ pub(super) fn check(run: &Run<'_>, findings: &mut Findings) {
         if let (Some(Response::Downgrade { version, .. }), Some(newest)) = (op.response(), newest) {
             if minor_version(version).is_none_or(|version| version > newest) {
                 wrong(
-                    VERSION,
+                    VERSION.observed_as(
+                        "A downgrade response has a version that is at most the members' release.",
+                    ),
                     format_args!("the impossible cluster version {}", quote(version)),
                 );
             }
@@ -102,8 +104,15 @@ fn check_progress(op: &Op<'_>, targets: &Register<Option<Release>>, findings: &m
         let is_reported =
             |target: &Option<Release>| target.is_some_and(|target| *reported == target.to_string());
         if !reported.is_empty() && !targets.may(Window::between(0, at), is_reported) {
+            let is_respelled =
+                |target: &Option<Release>| target.is_some() && *target == minor_version(reported);
+            let rule = if targets.may(Window::between(0, at), is_respelled) {
+                TARGET.observed_as("Status reports the target of a downgrade in the form 3.5.0.")
+            } else {
+                TARGET
+            };
             wrong(
-                TARGET,
+                rule,
                 format_args!(
                     "a downgrade to {}, which was never enabled",
                     quote(reported)

@@ -9,7 +9,7 @@ use std::fmt::Arguments;
 
 use api::errors::{is_compacted, is_future_revision};
 
-use super::{Findings, rules};
+use super::{Findings, Rule, rules};
 use super::{failed_with, follows_recorded_changes};
 use crate::history::{HashKvResponse, MaintenanceRequest, Request, Response};
 use crate::run::REMEMBERED;
@@ -29,6 +29,9 @@ rules! {
     "HashKV rejects a revision only if the member has compacted it or has not reached it."
         REJECTED Maintenance "error" if IntactData;
 }
+
+const BEFORE_COMPACTION: Rule =
+    COMPACTED.observed_as("Before the first compaction, the compact revision is -1.");
 
 pub(super) fn check(run: &Run<'_>, logs: &[RaftLog<'_>], findings: &mut Findings) {
     let requests = Vec::from_iter(run.ops.iter().filter_map(|op| Some((op, requested(op)?))));
@@ -128,7 +131,12 @@ fn check_response(
 ) {
     let (at, current, compacted) = (op.latest(), hash.header.revision, hash.compact_revision);
     let mut wrong = |rule, claim: Arguments<'_>| findings.wrong(rule, op, at, claim);
-    let hashed = if wanted == 0 { current } else { wanted };
+    // The header may leave the current revision unset.
+    let hashed = match (wanted, current) {
+        (0, 0) => hash.hash_revision,
+        (0, _) => current,
+        _ => wanted,
+    };
     // While a snapshot is being installed, a cached hash comes with revision 1.
     let may_be_restoring =
         current == 1 && compactions.is_none_or(|known| known.may_be_at(wanted, at));
@@ -141,7 +149,7 @@ fn check_response(
                 hash.hash_revision
             ),
         );
-    } else if hashed > current && !may_be_restoring {
+    } else if current != 0 && hashed > current && !may_be_restoring {
         wrong(
             HASHED,
             format_args!("a hash of revision {hashed} while at revision {current}"),
@@ -153,7 +161,11 @@ fn check_response(
         );
     } else if compactions.is_some_and(|known| !known.may_be_at(compacted, at)) {
         wrong(
-            COMPACTED,
+            if compacted == 0 {
+                BEFORE_COMPACTION
+            } else {
+                COMPACTED
+            },
             format_args!("compact revision {compacted}, which no compaction can have set"),
         );
     }

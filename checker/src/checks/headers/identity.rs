@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Arguments;
 
-use super::{Findings, rules};
+use super::{Findings, Rule, rules};
 use crate::history::{MemberInfo, Response, ResponseHeader, TxnOpResponse, TxnResponse};
 use crate::run::Run;
 use crate::state::counters::{RaftLog, Reading};
@@ -20,7 +20,7 @@ rules! {
     "A header has the ID of the member that received the request."
         MEMBER Identity "member_id";
     "A header inside a transaction omits the IDs and the term, or repeats the transaction's."
-        NESTED Identity "responses";
+        NESTED Identity "responses", NESTED_RAFT_STATE Identity "responses" as observed;
 }
 
 pub(super) fn check(run: &Run<'_>, log: &RaftLog<'_>, findings: &mut Findings) {
@@ -65,10 +65,10 @@ pub(super) fn check(run: &Run<'_>, log: &RaftLog<'_>, findings: &mut Findings) {
             );
         }
         if let Some(Response::Txn(txn)) = op.response()
-            && let Some(field) = differing_field(txn, header)
+            && let Some((field, rule)) = differing_field(txn, header)
         {
             wrong(
-                NESTED,
+                rule,
                 format_args!("two different {field}s in one transaction"),
             );
         }
@@ -91,8 +91,8 @@ fn most_common(ids: impl Iterator<Item = u64>) -> u64 {
         .map_or(0, |(id, _)| id)
 }
 
-/// A field other than the revision in which a header inside a transaction contradicts the `outer` one.
-fn differing_field(txn: &TxnResponse, outer: &ResponseHeader) -> Option<&'static str> {
+/// A field other than the revision in which a header inside a transaction contradicts the `outer` one, with its rule.
+fn differing_field(txn: &TxnResponse, outer: &ResponseHeader) -> Option<(&'static str, Rule)> {
     txn.responses.iter().find_map(|response| {
         let (header, deeper) = match response {
             TxnOpResponse::Range(range) => (&range.header, None),
@@ -101,13 +101,19 @@ fn differing_field(txn: &TxnResponse, outer: &ResponseHeader) -> Option<&'static
             TxnOpResponse::Txn(txn) => (&txn.header, differing_field(txn, outer)),
         };
         let fields = [
-            ("cluster ID", header.cluster_id, outer.cluster_id),
-            ("member ID", header.member_id, outer.member_id),
-            ("term", header.raft_term, outer.raft_term),
+            ("cluster ID", NESTED, header.cluster_id, outer.cluster_id),
+            ("member ID", NESTED, header.member_id, outer.member_id),
+            ("term", NESTED_RAFT_STATE, header.raft_term, outer.raft_term),
+            (
+                "leader",
+                NESTED_RAFT_STATE,
+                header.leader_id,
+                outer.leader_id,
+            ),
         ];
         let differing = fields
             .into_iter()
-            .find(|(_, inner, outer)| *inner != 0 && inner != outer);
-        differing.map(|(name, ..)| name).or(deeper)
+            .find(|(.., inner, outer)| *inner != 0 && inner != outer);
+        differing.map(|(name, rule, ..)| (name, rule)).or(deeper)
     })
 }

@@ -8,9 +8,9 @@
 //! * The cluster ID is the same everywhere, and the member ID is the receiver's. Defragment, MoveLeader, Snapshot and
 //!   Alarm may omit the header.
 //! * After three consecutive writes, an etcd member reports every term that was seen before them.
-//! * Each term has one leader, which is a member. Since etcd may pair a new leader with an old term, later requests
+//! * Each term has one leader, which is a member, in Status and in `leader_id`. Since etcd may pair a new leader with an old term, later requests
 //!   must show that the term had not ended.
-//! * A call through Raft sees every revision that was reported before it. The revisions inside a transaction increase
+//! * Only a key-value call must have a revision. A call through Raft sees every revision that was reported before it. The revisions inside a transaction increase
 //!   with its first change.
 //! * The commit index and the applied index increase with writes, and only committed entries are applied.
 //! * The version is one of the run's releases. The storage version lies between 3.5.0 and the newest of them.
@@ -20,7 +20,7 @@
 //! * A snapshot is a multiple of 512 bytes, plus a checksum. `gauntlet test` does not record snapshots.
 //! * A downgrade targets an older release, is in progress only once it was enabled, and excludes another downgrade.
 //!
-//! The rules start anew after `restore` and `force_new_cluster`.
+//! Rules that are marked `observed` go beyond etcd's documentation. The rules start anew after `restore` and `force_new_cluster`.
 
 mod contradictions;
 mod downgrades;

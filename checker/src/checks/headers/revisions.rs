@@ -7,10 +7,8 @@ use api::revisions::ResponseKind;
 
 use super::{Findings, Rule, rules};
 use crate::history::{
-    LockRequest, MaintenanceRequest, ProcessEventKind, Request, Response, TxnOpResponse,
-    TxnResponse,
+    LockRequest, ProcessEventKind, Request, Response, TxnOpResponse, TxnResponse,
 };
-use crate::model::is_serializable;
 use crate::run::Run;
 use crate::state::counters::{HighWater, RaftLog, Reading, period};
 
@@ -22,7 +20,7 @@ rules! {
     "A linearizable request sees every revision that any member has reported before, and a write creates a higher one."
         GLOBAL HeaderRevision "revision" if IntactData;
     "Operations report the transaction's revision from its first change on, and the previous revision before that."
-        NESTED HeaderRevision "responses";
+        NESTED HeaderRevision "responses" as observed;
 }
 
 pub(super) fn check(run: &Run<'_>, log: &RaftLog<'_>, findings: &mut Findings) {
@@ -107,6 +105,11 @@ fn check_order(
             && sees_earlier(reading)
         {
             let suffix = if is_write { " for a new write" } else { "" };
+            let rule = if reading.is_key_value() {
+                rule
+            } else {
+                rule.observed_as("Calls other than those of the KV service report the member's current revision, or none.")
+            };
             findings.conflict(rule, [&first, reading], || {
                 [
                     format!("revision {high}"),
@@ -124,29 +127,9 @@ fn may_be_restoring(reading: &Reading<'_>) -> bool {
 }
 
 fn is_linearizable(reading: &Reading<'_>) -> bool {
-    use MaintenanceRequest as M;
-    let kind = match reading.op.request {
-        Request::Range(range) => ResponseKind::range(range.serializable),
-        Request::Txn(txn) => return !is_serializable(txn),
-        // The header is that of a linearizable request that the service sent.
-        Request::Lock(_) => return true,
-        Request::Put(_) => ResponseKind::Put,
-        Request::Delete(_) => ResponseKind::DeleteRange,
-        Request::Compact { .. } => ResponseKind::Compact,
-        Request::LeaseGrant { .. } => ResponseKind::LeaseGrant,
-        Request::LeaseRevoke { .. } => ResponseKind::LeaseRevoke,
-        Request::Authenticate { .. } => ResponseKind::Authenticate,
-        Request::Auth(_) => ResponseKind::AuthChange,
-        Request::Accounts(_) => ResponseKind::AuthRead,
-        Request::Maintenance(M::AlarmList | M::AlarmRaise { .. } | M::AlarmClear { .. }) => {
-            ResponseKind::Alarm
-        }
-        Request::Maintenance(M::DowngradeValidate { .. } | M::DowngradeEnable { .. }) => {
-            ResponseKind::Downgrade
-        }
-        _ => return false,
-    };
-    kind.place_at_most()
+    // The Lock and Election services return the header of a linearizable request that they sent.
+    matches!(reading.op.request, Request::Lock(_))
+        || reading.kind().is_some_and(ResponseKind::place_at_most)
 }
 
 fn created_revision(reading: &Reading<'_>) -> bool {

@@ -10,7 +10,7 @@ use api::release::Release;
 
 use super::identity::listed_members;
 use super::is_etcd;
-use super::{Findings, rules};
+use super::{Findings, Rule, rules};
 use crate::history::words::quote;
 use crate::history::{MaintenanceRequest, Request, Response, StatusResponse};
 use crate::run::{OptionalRule, Run};
@@ -32,11 +32,11 @@ rules! {
     "A member applies only committed entries."
         ONLY_COMMITTED Status "raft_applied_index";
     "Each write that a member acknowledges is a new entry, which it has committed and applied."
-        ADVANCES Status "raft_index";
+        ADVANCES Status "raft_index" as observed;
     "A member reports the version of its binary."
-        VERSION Status "version";
+        VERSION Status "version" as observed;
     "The storage version is a minor release from 3.5.0 up to the newest release in the cluster."
-        STORAGE Status "storage_version";
+        STORAGE Status "storage_version" as observed;
     "A database consists of one or more whole pages."
         SIZE Status "db_size";
     "The size in use is that of the database without its free pages."
@@ -44,8 +44,10 @@ rules! {
     "A member reports the quota with which it was started."
         QUOTA Status "db_size_quota";
     "A snapshot consists of whole sectors of 512 bytes, followed by a checksum of 32 bytes."
-        SNAPSHOT Maintenance "bytes";
+        SNAPSHOT Maintenance "bytes" as observed;
 }
+
+const WHOLE_PAGES: &str = "The sizes of a database are whole pages, and not 0.";
 
 /// The releases that members ran; empty if the store is not etcd or a release is unknown.
 pub(super) fn releases(run: &Run<'_>) -> BTreeSet<Release> {
@@ -132,15 +134,22 @@ fn check_sizes(
     let mut wrong = |rule, claim: Arguments<'_>| findings.wrong(rule, op, at, claim);
     let is_impossible =
         |size: &i64| *size < 0 || is_etcd(run) && (*size == 0 || size % PAGE_BYTES != 0);
+    let for_size = |rule: Rule, size: i64| {
+        if size < 0 {
+            rule
+        } else {
+            rule.observed_as(WHOLE_PAGES)
+        }
+    };
     if is_impossible(&status.db_size) {
         wrong(
-            SIZE,
+            for_size(SIZE, status.db_size),
             format_args!("an impossible database size of {} bytes", status.db_size),
         );
     }
     if let Some(size) = status.db_size_in_use.filter(is_impossible) {
         wrong(
-            IN_USE,
+            for_size(IN_USE, size),
             format_args!("an impossible size in use of {size} bytes"),
         );
     }
@@ -148,8 +157,13 @@ fn check_sizes(
         && planned_quota
             .is_some_and(|planned| planned != quota && (planned, quota) != (0, DEFAULT_QUOTA))
     {
+        let rule = if planned_quota == Some(0) {
+            QUOTA.observed_as("The default quota is 2 GiB.")
+        } else {
+            QUOTA
+        };
         wrong(
-            QUOTA,
+            rule,
             format_args!("a quota of {quota} bytes, which no flag sets"),
         );
     }

@@ -2,13 +2,13 @@
 //!
 //! etcd reports the term of the last entry that the member applied: `EtcdServer.apply` in `server.go` sets it after it
 //! has released the entry's response, and `applySnapshot` does not set it. The leader is set earlier, by
-//! `raftNode.start` in `raft.go`. A Status response can therefore pair a new leader with an old term.
+//! `raftNode.start` in `raft.go`. A Status response or a header can therefore pair a new leader with an old term.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::identity::listed_members;
 use super::is_etcd;
-use super::{Findings, rules};
+use super::{Findings, Rule, rules};
 use crate::history::Request;
 use crate::run::Run;
 use crate::state::counters::{HighWater, RaftLog, Reading};
@@ -17,12 +17,17 @@ rules! {
     "The term of a running member never decreases."
         MONOTONIC Term "raft_term";
     "A member that has applied several writes has reached the term in which the first was sent. Terms start at 1."
-        CURRENT Term "raft_term";
+        CURRENT Term "raft_term" as observed;
     "A term has at most one leader, and later requests show that this term had not ended."
         UNIQUE Leader "leader";
     "The leader is a member of the cluster."
-        MEMBER Leader "leader";
+        MEMBER Leader "leader", MEMBER_IN_HEADER Leader "leader_id";
+    "The headers of a term name at most one leader, if later requests show that this term had not ended."
+        UNIQUE_IN_HEADERS Leader "leader_id" as observed;
 }
+
+const READ_LAST: Rule =
+    MONOTONIC.observed_as("The term of a Status response is at least that of its header.");
 
 pub(super) fn check(run: &Run<'_>, log: &RaftLog<'_>, findings: &mut Findings) {
     for process in &log.processes {
@@ -97,29 +102,40 @@ pub(super) fn check_leaders(run: &Run<'_>, log: &RaftLog<'_>, findings: &mut Fin
     let confirmed = confirmed_terms(run, log);
     let mut leaders = BTreeMap::new();
     for reading in &log.readings {
-        let Some(status) = reading.status() else {
-            continue;
-        };
-        let (leader, term) = (status.leader, reading.header.raft_term);
-        if let Some(second) = status.raft_term.filter(|second| *second < term) {
-            let claim = format!("term {second} in a Status response whose header has term {term}");
-            findings.wrong(MONOTONIC, reading.op, reading.at, claim);
-        }
-        if leader == 0 {
-            continue;
-        }
-        if knows_members && !members.contains(&leader) {
-            let claim = format!("leader {leader:x}, which was never a member");
-            findings.wrong(MEMBER, reading.op, reading.at, claim);
-        } else if confirmed
-            .get(&term)
-            .is_some_and(|until| reading.at < *until)
+        let term = reading.header.raft_term;
+        let status = reading.status();
+        if let Some(second) = status.and_then(|status| status.raft_term)
+            && second < term
         {
-            let (other, first) = *leaders.entry(term).or_insert((leader, reading));
-            if other != leader {
-                findings.conflict(UNIQUE, [first, reading], || {
-                    [other, leader].map(|id| format!("leader {id:x} in term {term}"))
-                });
+            let claim = format!("term {second} in a Status response whose header has term {term}");
+            findings.wrong(READ_LAST, reading.op, reading.at, claim);
+        }
+        // The two fields are read at different times, so they are not compared with each other.
+        let fields = [
+            (status.map_or(0, |status| status.leader), MEMBER, UNIQUE),
+            (
+                reading.header.leader_id,
+                MEMBER_IN_HEADER,
+                UNIQUE_IN_HEADERS,
+            ),
+        ];
+        for (field, (leader, member_rule, unique_rule)) in fields.into_iter().enumerate() {
+            if leader == 0 {
+                continue;
+            }
+            if knows_members && !members.contains(&leader) {
+                let claim = format!("leader {leader:x}, which was never a member");
+                findings.wrong(member_rule, reading.op, reading.at, claim);
+            } else if confirmed
+                .get(&term)
+                .is_some_and(|until| reading.at < *until)
+            {
+                let (other, first) = *leaders.entry((field, term)).or_insert((leader, reading));
+                if other != leader {
+                    findings.conflict(unique_rule, [first, reading], || {
+                        [other, leader].map(|id| format!("leader {id:x} in term {term}"))
+                    });
+                }
             }
         }
     }

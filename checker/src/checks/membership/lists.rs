@@ -196,18 +196,20 @@ impl Model<'_> {
 
     /// Source: `Members` in api/membership/cluster.go.
     fn judge_order(&self, list: &[Member]) -> Option<Mismatch> {
-        let id = list.windows(2).find(|pair| pair[0].id >= pair[1].id)?[1].id;
-        let is_repeated = list.iter().filter(|member| member.id == id).count() > 1;
+        let misplaced = &list.windows(2).find(|pair| pair[0].id >= pair[1].id)?[1];
+        let occurs_twice =
+            |member: &&Member| list.iter().filter(|other| other.id == member.id).count() > 1;
+        let repeated = list.iter().find(occurs_twice);
+        let id = repeated.unwrap_or(misplaced).id;
+        let is_repeated = repeated.is_some();
         let how = if is_repeated {
             "twice"
         } else {
             "after a member with a higher ID"
         };
-        Some(Mismatch::new(
-            FindingKind::MemberOrder,
-            "",
-            format!("lists {} {how}", self.members.label(id)),
-        ))
+        let predicate = format!("lists {} {how}", self.members.label(id));
+        let mismatch = Mismatch::new(FindingKind::MemberOrder, "", predicate);
+        Some(mismatch.observed_if(!is_repeated, "A member list is sorted by ID."))
     }
 
     /// MemberAdd returns the new member as requested and not yet started, both by itself and in the list (`MemberAdd`

@@ -89,8 +89,7 @@ struct Model<'a> {
 
 /// A response that no possible state explains.
 struct Mismatch {
-    kind: FindingKind,
-    field: &'static str,
+    rule: Rule,
     /// What the responding member did, as the predicate of a sentence.
     predicate: String,
     /// The member whose state contradicts the response.
@@ -100,11 +99,18 @@ struct Mismatch {
 impl Mismatch {
     fn new(kind: FindingKind, field: &'static str, predicate: String) -> Self {
         Self {
-            kind,
-            field,
+            rule: Rule::new(kind, field, ""),
             predicate,
             subject: None,
         }
+    }
+
+    /// See [`Rule::observed_as`].
+    fn observed_if(mut self, is_observed: bool, statement: &'static str) -> Self {
+        if is_observed {
+            self.rule = self.rule.observed_as(statement);
+        }
+        self
     }
 
     fn concerning(self, id: u64) -> Self {
@@ -123,9 +129,7 @@ impl Model<'_> {
         let mut learners = learners::Learners::of(self);
         for op in self.run.unjudged_ops().filter(|op| self.epoch.contains(op)) {
             let mut report = |mismatch: Mismatch| {
-                findings.add_response(Rule::new(mismatch.kind, mismatch.field, ""), op, || {
-                    self.describe(op, &mismatch)
-                });
+                findings.add_response(mismatch.rule, op, || self.describe(op, &mismatch));
             };
             if is_exact && let Some(mismatch) = learners.judge(op).or_else(|| self.judge_error(op))
             {

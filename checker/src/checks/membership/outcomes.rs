@@ -17,6 +17,10 @@ use crate::state::Window;
 use crate::state::members::{MemberState, PeerUrls, canonical, fits};
 use crate::verdict::FindingKind;
 
+const DEFAULT_LEARNERS: &str = "By default, a cluster may have one learner.";
+const WITHIN_LEARNER_LIMIT: &str = "it stays within the limit on learners";
+const ABOVE_LEARNER_LIMIT: &str = "it exceeds the limit on learners";
+
 impl<'a> Model<'a> {
     pub(super) fn judge_error(&self, op: &Op<'_>) -> Option<Mismatch> {
         if op.class == Class::Ok {
@@ -31,6 +35,7 @@ impl<'a> Model<'a> {
         Some(Mismatch {
             subject: target(op),
             ..Mismatch::new(FindingKind::MembershipError, "", predicate)
+                .observed_if(why == WITHIN_LEARNER_LIMIT, DEFAULT_LEARNERS)
         })
     }
 
@@ -44,6 +49,7 @@ impl<'a> Model<'a> {
         Some(Mismatch {
             subject: target(op),
             ..Mismatch::new(FindingKind::MembershipSuccess, "", predicate)
+                .observed_if(why == ABOVE_LEARNER_LIMIT, DEFAULT_LEARNERS)
         })
     }
 
@@ -93,7 +99,7 @@ impl<'a> Model<'a> {
             }
             Cluster(Add { learner, .. }) if op.failed_with(errors::is_too_many_learners) => {
                 let is_full = self.count_learners(op).end() >= self.max_learners().start();
-                (*learner && is_full, "it stays within the limit on learners")
+                (*learner && is_full, WITHIN_LEARNER_LIMIT)
             }
             Cluster(Add { .. } | Remove { .. })
                 if op.failed_with(errors::is_not_enough_started) =>
@@ -160,7 +166,7 @@ impl<'a> Model<'a> {
             Cluster(Add { learner: true, .. })
                 if self.count_learners(op).start() >= self.max_learners().end() =>
             {
-                Some("it exceeds the limit on learners")
+                Some(ABOVE_LEARNER_LIMIT)
             }
             Maintenance(MoveLeader { .. }) if !member?.may_act_as_voter(window) => {
                 Some("the target is a learner")

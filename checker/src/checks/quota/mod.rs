@@ -15,7 +15,7 @@ mod sizes;
 use api::errors::{code, is_corrupt, is_no_space};
 
 use self::sizes::Sizes;
-use super::findings::{Findings, Rule};
+use super::findings::Findings;
 use crate::history::words::{count, timestamp};
 use crate::history::{LockRequest, Request};
 use crate::run::{Class, Op, OptionalRule, Run, Write};
@@ -87,12 +87,10 @@ impl<'a> QuotaCheck<'a> {
     fn judge_success(&mut self, alarms: &Alarms, op: &'a Op<'a>) {
         if self.is_exact
             && matches!(op.request, Request::Maintenance(_))
-            && let Some((field, predicate)) = reports::find_mismatch(self.run, alarms, op)
+            && let Some((rule, predicate)) = reports::find_mismatch(self.run, alarms, op)
         {
             self.findings
-                .add_response(Rule::new(FindingKind::Alarm, field, ""), op, || {
-                    finding(op, &predicate)
-                });
+                .add_response(rule, op, || finding(op, &predicate));
         }
         if alarms.is_empty() && self.sizes.is_empty() {
             return;

@@ -2,23 +2,24 @@
 
 use api::errors::messages::is_no_leader;
 
+use crate::checks::findings::Rule;
 use crate::history::words::quote;
 use crate::history::{Response, StatusResponse};
 use crate::run::{Op, OptionalRule, Run};
 use crate::state::Window;
 use crate::state::alarms::{Alarm, Alarms};
+use crate::verdict::FindingKind;
 
-/// Describes what is wrong with the alarms in a response: the field, and the predicate of a sentence.
-pub(super) fn find_mismatch(
-    run: &Run<'_>,
-    alarms: &Alarms,
-    op: &Op<'_>,
-) -> Option<(&'static str, String)> {
+const LIST: Rule = Rule::new(FindingKind::Alarm, "alarms", "");
+const STATUS: Rule = Rule::new(FindingKind::Alarm, "errors", "");
+const STATUS_TEXTS: Rule = STATUS
+    .observed_as("The errors of Status are its alarms, and \"no leader\" if it names no leader.");
+
+/// Describes what is wrong with the alarms in a response: the rule, and the predicate of a sentence.
+pub(super) fn find_mismatch(run: &Run<'_>, alarms: &Alarms, op: &Op<'_>) -> Option<(Rule, String)> {
     match op.response()? {
-        Response::Alarms { alarms: list, .. } => {
-            Some(("alarms", judge_alarm_call(alarms, op, list)?))
-        }
-        Response::Status(status) => Some(("errors", judge_status(run, alarms, op, status)?)),
+        Response::Alarms { alarms: list, .. } => Some((LIST, judge_alarm_call(alarms, op, list)?)),
+        Response::Status(status) => judge_status(run, alarms, op, status),
         _ => None,
     }
 }
@@ -54,14 +55,15 @@ fn judge_status(
     alarms: &Alarms,
     op: &Op<'_>,
     status: &StatusResponse,
-) -> Option<String> {
+) -> Option<(Rule, String)> {
     let errors = || status.errors.iter();
     if run.applies(OptionalRule::StatusErrors) {
         if errors().filter(|text| is_no_leader(text)).count() != usize::from(status.leader == 0) {
-            return Some(format!(
+            let predicate = format!(
                 "reports leader {:x} together with the errors {:?}",
                 status.leader, status.errors
-            ));
+            );
+            return Some((STATUS_TEXTS, predicate));
         }
         let is_alarm = |text: &str| {
             text.is_empty() || text.starts_with("memberID:") || text.starts_with("alarm:")
@@ -69,7 +71,10 @@ fn judge_status(
         // The embedded store names its planted bugs here, also when it stands in for an etcd binary.
         let mut others = errors().filter(|text| !text.starts_with("planted bug #"));
         if let Some(text) = others.find(|text| !is_no_leader(text) && !is_alarm(text)) {
-            return Some(format!("reports the unknown error {}", quote(text)));
+            return Some((
+                STATUS_TEXTS,
+                format!("reports the unknown error {}", quote(text)),
+            ));
         }
     }
     if alarms.is_empty() && status.errors.is_empty() {
@@ -78,7 +83,8 @@ fn judge_status(
     let reported = errors()
         .filter_map(|text| Alarm::from_status(text))
         .collect();
-    compare(alarms, reported, run.local_windows().window(op), |_| true)
+    let predicate = compare(alarms, reported, run.local_windows().window(op), |_| true)?;
+    Some((STATUS, predicate))
 }
 
 /// Checks that `reported` may be exactly the active alarms among those that were requested.

@@ -53,17 +53,21 @@ pub(super) fn judge(
         let response = &message.response;
         let revision = response.header.revision;
         let requested = requests.earliest(watch, response);
+        let is_future = known_events
+            .sent_at(revision)
+            .is_some_and(|sent| sent > message.at);
         let why = if response.compact_revision > 0 {
             // etcd omits the revision here.
             (revision != 0 && revision < response.compact_revision)
                 .then(|| "that is below the compact revision".to_owned())
-        } else if known_events
-            .sent_at(revision)
-            .is_some_and(|sent| sent > message.at)
-        {
+        } else if is_future {
             Some("the write of that revision had not been sent yet".to_owned())
         } else if response.events.is_empty() {
-            requested.and_then(|at| outdated(watch, message, at, reached))
+            // A cancellation may leave its revision unset.
+            let is_unset = response.canceled && revision == 0;
+            requested
+                .filter(|_| !is_unset)
+                .and_then(|at| outdated(watch, message, at, reached))
         } else if response.fragment || !fills_batches {
             None
         } else {
@@ -78,8 +82,10 @@ pub(super) fn judge(
         if let Some(why) = why {
             let property = if response.created {
                 properties::CREATED_HEADER
-            } else {
+            } else if is_future {
                 properties::HEADER
+            } else {
+                properties::HEADER.observed()
             };
             let title = format!("got a message whose header says {revision}, but {why}");
             delivered.breaches.add(

@@ -88,14 +88,25 @@ impl MessageRules {
                     reason => format!(", with the reason {}", quote(reason)),
                 };
                 let title = format!("was canceled without a cause{reason}");
-                breaches.add(
-                    properties::CANCELED_WITHOUT_CAUSE,
-                    at_message(message, title),
-                );
+                let mut rule = properties::CANCELED_WITHOUT_CAUSE;
+                if response.created && self.may_reject(watch.request) {
+                    rule = rule.observed_as(
+                        "The reason for the rejection of a watch has one of the known texts.",
+                    );
+                }
+                breaches.add(rule, at_message(message, title));
             } else if let Some(what) = malformed(watch.request, own_id, previous, response) {
                 breaches.add(
                     properties::MESSAGE,
                     at_message(message, format!("received {what}")),
+                );
+            } else if !response.cancel_reason.is_empty() && !(response.created && response.canceled)
+            {
+                let title = "received a cancel reason, although it was not rejected";
+                breaches.add(
+                    properties::MESSAGE
+                        .observed_as("Only the rejection of a watch has a cancel reason."),
+                    at_message(message, title.to_owned()),
                 );
             }
             previous = Some(response);
@@ -115,6 +126,11 @@ impl MessageRules {
             || request.stream.is_some() && reason.contains("duplicate watch ID")
             // etcd also returns this while it closes a stream for lack of a leader.
             || request.require_leader && reason.ends_with("watcher range is empty")
+    }
+
+    /// Whether [`Self::has_cause`] accepts a rejection of this watch, if its reason has the right text.
+    fn may_reject(&self, request: &WatchRequest) -> bool {
+        self.may_have_auth || request.watch_id != 0 || request.require_leader
     }
 
     /// Checks that the events of each revision follow the order of the transaction's operations, and then of the keys
@@ -191,7 +207,6 @@ fn malformed(
     } = *response;
     let has_events = !response.events.is_empty();
     let is_broadcast = response.watch_id == BROADCAST_ID;
-    let is_rejection = created && canceled;
     let is_progress = !created && !canceled && !has_events;
     let breaks_fragment = |last: &WatchResponse| {
         last.fragment && (!has_events || last.header.revision != response.header.revision)
@@ -209,10 +224,6 @@ fn malformed(
         (
             compact_revision < 0 || compact_revision > 0 && (created || !canceled),
             "a compact revision that does not belong in the message",
-        ),
-        (
-            !response.cancel_reason.is_empty() && !is_rejection,
-            "a cancel reason, although it was not rejected",
         ),
         (
             fragment && !(request.fragment && has_events),

@@ -142,7 +142,7 @@ pub(super) fn check(
                 } else {
                     count_watch(watch, &delivered, &serving, findings);
                 }
-                if !delivered.breaches.has_violation() {
+                if !findings.is_violated_by(&delivered.breaches) {
                     report_unfinished(run, watch, earlier, &serving, findings);
                 }
             }

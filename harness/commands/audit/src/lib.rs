@@ -12,7 +12,7 @@ mod upgrade;
 use checker::verdict::Exit;
 use client::connect::ConnectOptions;
 use futures_util::future::join_all;
-use scenarios::bugs::{self, Bug, FIRST, NEWEST, Range};
+use scenarios::bugs::{self, Bug, FIRST, NEWEST, Range, newest_known};
 use semver::Version;
 use serde::Serialize;
 
@@ -114,7 +114,7 @@ impl Audit {
         };
         if self.bugs.iter().any(fails) {
             Exit::Violated
-        } else if self.is_covered() && release_of(&self.version) <= newest_known(&self.version) {
+        } else if self.is_covered() && !bugs::is_newer_than_known(&self.version) {
             Exit::Holds
         } else {
             Exit::Inconclusive
@@ -170,14 +170,6 @@ fn is_etcd(version: &Version) -> bool {
     )
 }
 
-/// The newest release of the version's branch in the known-bug list, or the newest release overall if the list lacks
-/// that branch.
-fn newest_known(version: &Version) -> Version {
-    let mut branches = NEWEST.iter();
-    let newest = branches.find(|newest| same_branch(newest, version));
-    newest.unwrap_or(&NEWEST[NEWEST.len() - 1]).clone()
-}
-
 /// A warning if the known-bug list does not fully cover this version.
 fn coverage_note(version: &Version) -> Option<String> {
     let release = release_of(version);
@@ -199,7 +191,7 @@ fn coverage_note(version: &Version) -> Option<String> {
         ));
     }
     let newest = newest_known(&release);
-    if release > newest {
+    if release > *newest {
         Some(format!(
             "{version} is newer than the known-bug list, which ends with etcd {newest}: some of these bugs may be fixed, and newer bugs are not listed."
         ))

@@ -7,9 +7,11 @@ use checker::history::ObservationRecord;
 use checker::run::{About, Conformance, Recorded};
 use failpoints::disk::Effect;
 use failpoints::trace::Act;
-use scenarios::plan::{Action, Plan, StoreKind};
+use scenarios::bugs::is_newer_than_known;
+use scenarios::plan::{Action, Plan, StoreKind, StorePin};
 use scenarios::stores::flags::FEATURE_GATES;
 use scenarios::stores::{Feature, lacks};
+use semver::Version;
 
 pub(super) fn of(plan: &Plan) -> Conformance {
     let mut conformance = Conformance::default();
@@ -17,6 +19,9 @@ pub(super) fn of(plan: &Plan) -> Conformance {
     if plan.store.kind == StoreKind::Etcd {
         conformance.release.clone_from(&plan.store.version);
     }
+    conformance.is_newer_build = std::iter::once(&plan.store)
+        .chain(&plan.swaps)
+        .any(is_newer_build);
     conformance.is_hunt = plan.is_hunt();
     conformance.has_own_command = plan.may_have_other_flags();
     conformance.flags = default_gates(plan);
@@ -54,6 +59,11 @@ fn default_gates(plan: &Plan) -> Vec<String> {
     gates
         .map(|gate| format!("{FEATURE_GATES}{gate}=true"))
         .collect()
+}
+
+fn is_newer_build(store: &StorePin) -> bool {
+    store.kind == StoreKind::Etcd
+        && Version::parse(&store.version).is_ok_and(|version| is_newer_than_known(&version))
 }
 
 /// Selects the flags that reach the members.
@@ -147,6 +157,33 @@ mod tests {
         let mut plan = scenarios::plan(&scenario, 1, &Default::default()).unwrap();
         (plan.store.spec, plan.store.kind) = (spec.into(), kind);
         plan
+    }
+
+    #[test]
+    fn a_build_is_newer_beyond_the_newest_release_of_its_branch() {
+        let plan_of = |version: &str, kind| {
+            let mut plan = plan_on("./bin/etcd", kind);
+            plan.store.version = version.into();
+            plan
+        };
+        let is_newer = |version: &str| of(&plan_of(version, StoreKind::Etcd)).is_newer_build;
+        for newest in &scenarios::bugs::NEWEST {
+            let Version {
+                major,
+                minor,
+                patch,
+                ..
+            } = newest;
+            assert!(!is_newer(&format!("{newest}")) && !is_newer(&format!("{newest}+cover")));
+            assert!(is_newer(&format!("{major}.{minor}.{}", patch + 1)));
+        }
+        let last = scenarios::bugs::NEWEST.last().unwrap();
+        let main = format!("{}.{}.0-alpha.0", last.major, last.minor + 1);
+        assert!(is_newer(&main) && !is_newer("3.3.99") && !is_newer(""));
+        assert!(!of(&plan_of(&main, StoreKind::Command)).is_newer_build);
+        let mut upgrade = plan_of("3.5.5", StoreKind::Etcd);
+        upgrade.swaps.push(plan_of(&main, StoreKind::Etcd).store);
+        assert!(of(&upgrade).is_newer_build);
     }
 
     #[test]
