@@ -12,7 +12,7 @@ use toml::Spanned;
 
 /// The valid prefixes of accepted IDs: one for each kind of difference, and one for changed functions that runs need
 /// not execute.
-const PREFIXES: [&str; 9] = [
+const PREFIXES: [&str; 10] = [
     "violation:",
     "response:",
     "endpoint:",
@@ -20,6 +20,7 @@ const PREFIXES: [&str; 9] = [
     "file:",
     "measurement:",
     "log:",
+    "behaviour:",
     "process:",
     "unreached:",
 ];

@@ -86,9 +86,10 @@ impl ErrorBudget {
         let (group, share) = match kind {
             DifferenceKind::Violation => (0, 0.1),
             DifferenceKind::Response | DifferenceKind::Endpoint => (1, 0.15),
-            DifferenceKind::Failure | DifferenceKind::Measurement | DifferenceKind::Log => {
-                (2, 0.15)
-            }
+            DifferenceKind::Failure
+            | DifferenceKind::Measurement
+            | DifferenceKind::Log
+            | DifferenceKind::Behaviour => (2, 0.15),
         };
         self.start(effect, group, share)
     }

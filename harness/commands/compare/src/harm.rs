@@ -6,6 +6,7 @@
 //! - An unstable metric differs, unless it becomes negative.
 //! - A metric differs after random traffic rather than in a survey, unless it falls to 0.
 //! - The database is smaller, there are fewer data files, or only one build has a file.
+//! - One build does not follow a rule that was only observed on the known releases.
 //! - An error disappears from the log, or a check becomes conclusive.
 //! - An HTTP endpoint returns 2xx only on the new build, in a scenario rather than a survey.
 
@@ -43,7 +44,7 @@ impl Severity {
     pub(crate) fn of(id: &DifferenceId) -> Self {
         match (id, id.kind()) {
             (DifferenceId::Metric { .. } | DifferenceId::MetricValue(_), _)
-            | (_, DifferenceKind::Log) => Self::Telemetry,
+            | (_, DifferenceKind::Log | DifferenceKind::Behaviour) => Self::Telemetry,
             (_, DifferenceKind::Violation) => Self::Violation,
             (_, DifferenceKind::Measurement) => Self::Measured,
             (_, DifferenceKind::Response | DifferenceKind::Endpoint | DifferenceKind::Failure) => {
@@ -92,6 +93,7 @@ pub(crate) fn effect_of_number(
             is_newly_negative || new == 0.0 && has_defined_value(name),
             Effect::Changed,
         ),
+        DifferenceId::Behaviour(_) => Effect::Changed,
         // A path that starts to respond may be a repair, or may have lost its protection.
         DifferenceId::Endpoint { .. } => worse_if(!(200.0..300.0).contains(&new), Effect::Changed),
         // An error that is no longer logged may still occur, and an inconclusive check proves no fault of the base.

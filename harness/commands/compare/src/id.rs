@@ -40,6 +40,8 @@ pub(crate) enum DifferenceId {
     /// A metric's value after traffic.
     MetricValue(String),
     Log(String),
+    /// An observed rule that a newer build does not follow.
+    Behaviour(String),
 }
 
 impl DifferenceId {
@@ -145,6 +147,7 @@ impl DifferenceId {
             }
             Self::Measurement { .. } | Self::MetricValue(_) => DifferenceKind::Measurement,
             Self::Log(_) => DifferenceKind::Log,
+            Self::Behaviour(_) => DifferenceKind::Behaviour,
         }
     }
 
@@ -252,6 +255,7 @@ impl fmt::Display for DifferenceId {
             }
             Self::MetricValue(name) => write!(f, "measurement:metric:{name}"),
             Self::Log(message) => write!(f, "log:{message}"),
+            Self::Behaviour(rule) => write!(f, "behaviour:{rule}"),
         }
     }
 }

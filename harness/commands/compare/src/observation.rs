@@ -272,6 +272,12 @@ impl Observation {
             not_checked: reports::not_checked(judgement),
             ..Self::default()
         };
+        for change in judgement.changes() {
+            let id = DifferenceId::Behaviour(change.rule.clone());
+            observation
+                .signals
+                .insert(id, Signal::event(&change.to_string()));
+        }
         let checks = judgement.checks.iter();
         let undecided =
             checks.filter(|check| matches!(check.verdict, Verdict::Inconclusive | Verdict::NotRun));
@@ -607,7 +613,9 @@ impl Observation {
             DifferenceKind::Violation if self.violations().any(|own| id.is_repeated_by(own)) => {
                 return Some(1.0);
             }
-            DifferenceKind::Violation | DifferenceKind::Failure => self.has_verdict(),
+            DifferenceKind::Violation | DifferenceKind::Failure | DifferenceKind::Behaviour => {
+                self.has_verdict()
+            }
             DifferenceKind::Log => self.is_whole() && self.log_error.is_none(),
             // A metric is absent only if the others could be read.
             DifferenceKind::Endpoint => {
@@ -631,6 +639,27 @@ impl Observation {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn changed_behaviour_is_a_harmless_difference() {
+        let observe = |changed: serde_json::Value| {
+            let check = serde_json::json!({
+                "guarantee": "headers", "verdict": "holds", "engine": "", "summary": "", "findings": [],
+                "coverage": {"changed": changed},
+            });
+            let json = serde_json::json!({
+                "major": 1, "minor": 18, "build": "", "options": [], "complete": true, "operations": [],
+                "checks": [check], "verdict": "holds", "exit": 0,
+            });
+            Observation::of_judgement(&serde_json::from_value(json).unwrap())
+        };
+        let new = observe(serde_json::json!([{"rule": "Sizes are even.", "example": "size 3"}]));
+        let base = observe(serde_json::json!([]));
+        let id = DifferenceId::Behaviour("Sizes are even.".into());
+        assert_eq!([new.value(&id), base.value(&id)], [Some(1.0), Some(0.0)]);
+        let effect = crate::harm::effect_of_number(&id, None, [1.0, 0.0]);
+        assert_eq!(effect, reports::suite::comparison::Effect::Changed);
+    }
 
     #[test]
     fn only_the_judge_says_whether_a_known_bug_explains_a_run() {

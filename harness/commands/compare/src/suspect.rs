@@ -545,6 +545,7 @@ impl Suspect {
                 format!("{text} {change} from {base} to {new}.")
             }
             (_, DifferenceKind::Log) => format!("The {build} build logs an error: {text}."),
+            (_, DifferenceKind::Behaviour) => format!("On the {build} build, {text}"),
         }
     }
 
@@ -576,6 +577,7 @@ impl Suspect {
             }
             (DifferenceKind::Violation, _) => "violated",
             (DifferenceKind::Endpoint, _) => "exported",
+            (DifferenceKind::Behaviour, _) => "seen",
             _ => "failed",
         };
         format!("{event} in {} of {runs}", self.runs_with_event(build))

@@ -133,6 +133,8 @@ pub enum DifferenceKind {
     Measurement,
     /// Only one build logged an error.
     Log,
+    /// Only one build has [changed behaviour](checker::verdict::Change). From version 1.6 on.
+    Behaviour,
 }
 
 /// Whether a difference makes the new build better or worse than the base build.
