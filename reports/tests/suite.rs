@@ -44,6 +44,7 @@ fn run(seed: u64, outcome: Outcome) -> Run {
         unchecked_limits: false,
         stale: Vec::new(),
         not_checked: Vec::new(),
+        changed: Vec::new(),
         time_to_verdict_ms: 4000,
         gates: Vec::new(),
         planted: None,
@@ -439,6 +440,27 @@ fn every_summary_says_what_was_not_checked() {
         }
     }
     assert_eq!(html(&suite).matches("✓*").count(), 2);
+}
+
+#[test]
+fn changed_behaviour_is_named_once_and_fails_only_a_strict_suite() {
+    let mut suite = suite(vec![
+        cell("steady", 0, &[Outcome::Passed, Outcome::Passed]),
+        cell("quota", 0, &[Outcome::Passed]),
+    ]);
+    assert_eq!(suite.exit_code(true), Exit::Holds);
+    let runs = suite.cells.iter_mut().flat_map(|cell| &mut cell.runs);
+    for (size, run) in runs.enumerate() {
+        run.changed = vec![checker::verdict::Change {
+            rule: "Sizes are whole pages.".into(),
+            example: format!("m1 reported the odd size {size}"),
+        }];
+    }
+    let exits = [false, true].map(|strict| suite.exit_code(strict));
+    assert_eq!(exits, [Exit::Holds, Exit::Violated]);
+    for summary in [text(&suite, "runs"), html(&suite), github::summary(&suite)] {
+        assert_eq!(summary.matches("the odd size").count(), 1, "{summary}");
+    }
 }
 
 #[test]

@@ -28,6 +28,9 @@ pub fn summary(suite: &Suite) -> String {
     for problem in suite.all_problems().iter().take(LISTED_MAX) {
         let _ = writeln!(text, "**{}**\n", escape(&problem.message));
     }
+    for change in suite.changes() {
+        let _ = writeln!(text, "Changed behaviour: {}\n", escape(&change.to_string()));
+    }
     for unreached in grid::grids(suite).filter_map(|grid| grid.describe_unreached()) {
         let _ = writeln!(text, "{}\n", escape(&unreached));
     }

@@ -16,7 +16,7 @@ mod unknown;
 use std::collections::{BTreeMap, BTreeSet};
 
 use checker::history::words::count;
-use checker::verdict::Exit;
+use checker::verdict::{Change, Exit};
 use serde::{Deserialize, Serialize};
 
 use crate::{Bug, Guarantees, Story};
@@ -175,6 +175,9 @@ pub struct Run {
     /// The stale anchors that the run went on without: see [`Story::stale`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stale: Vec<String>,
+    /// How the build differs from the known releases without violating a guarantee. From version 1.6 on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub changed: Vec<Change>,
     pub time_to_verdict_ms: u64,
     /// The feature gates that the suite flipped in this run, such as `NonBlockingDefrag=false`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -420,6 +423,10 @@ impl Suite {
             );
             add(Exit::Inconclusive, "stale anchors", &text);
         }
+        if strict && !self.changes().is_empty() {
+            let text = "--strict is set, and the build has changed behaviour";
+            add(Exit::Violated, "changed behaviour", text);
+        }
         if self.missed_control() {
             let Control {
                 bug, scenario, why, ..
@@ -435,6 +442,16 @@ impl Suite {
         }
         problems.extend(self.problems.iter().cloned());
         problems
+    }
+
+    /// The changed behaviour of all runs, once for each rule.
+    fn changes(&self) -> Vec<Change> {
+        let mut changes = Vec::new();
+        let runs = self.cells.iter().flat_map(|cell| &cell.runs);
+        for change in runs.flat_map(|run| &run.changed) {
+            change.clone().add_to(&mut changes);
+        }
+        changes
     }
 
     /// The stores on which every scenario was skipped. A shard reports a store only if all of the store's scenarios

@@ -49,6 +49,7 @@ pub fn html(suite: &Suite) -> String {
             @for lines in suite.stores.iter().map(|store| store.describe_unknown()) {
                 @if !lines.is_empty() { p.note { (lines.concat()) } }
             }
+            @for change in suite.changes() { p.note { "Changed behaviour: " (change) } }
             (not_covered(suite))
             @if grids.is_empty() || !rows.is_empty() { (table(suite, &rows)) }
             @if suite.cells.iter().any(|cell| !cell.not_checked().is_empty()) {

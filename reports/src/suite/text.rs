@@ -17,6 +17,9 @@ pub fn text(suite: &Suite, place: &str) -> String {
         let exits: Vec<_> = exits.map(|exit| ("Allowed exit", exit)).collect();
         log.list(&exits);
         log.text.list_row("Stale", &rows::stale_anchors(suite));
+        let changes = suite.changes().into_iter();
+        let changes: Vec<_> = changes.map(|change| ("Changed", change.example)).collect();
+        log.list(&changes);
         log.finish(&rows::covered(suite), &rows::not_covered(suite), place);
     })
 }

@@ -747,6 +747,9 @@ fn to_result(outcome: &Outcome, next: &Next<'_>) -> Run {
         stale: (outcome.story.iter())
             .flat_map(|story| story.stale.clone())
             .collect(),
+        changed: (outcome.story.iter())
+            .flat_map(|story| story.changed.clone())
+            .collect(),
         time_to_verdict_ms: outcome.time_to_verdict_ms,
         command,
         gates: next.gates.clone(),
