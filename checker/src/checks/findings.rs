@@ -148,14 +148,27 @@ impl Findings {
     pub(super) fn new(run: &Run<'_>) -> Self {
         Self {
             judged_earlier: run.earlier.judged.clone(),
-            is_newer_build: run.conformance.is_newer_build,
+            is_newer_build: run.is_newer_build(),
             ..Self::default()
         }
     }
 
+    /// Lets the collector of a part of the run treat observed rules as `whole` does.
+    pub(super) fn inherit_build(&mut self, whole: &Self) {
+        self.is_newer_build = whole.is_newer_build;
+    }
+
+    /// The rule as it applies to the run's build. An observed rule binds the known releases like any other.
+    fn for_build(&self, mut rule: Rule) -> Rule {
+        if !self.is_newer_build {
+            rule.observed = None;
+        }
+        rule
+    }
+
     /// Adds a violation as a finding of its own.
     pub(super) fn add_violation(&mut self, rule: impl Into<Rule>, finding: Finding) {
-        let rule = rule.into();
+        let rule = self.for_build(rule.into());
         self.violations.push(Violation {
             rule,
             rank: None,
@@ -215,6 +228,7 @@ impl Findings {
         rank: Rank,
         describe: impl FnOnce() -> Finding,
     ) {
+        let rule = self.for_build(rule);
         let member = if rule.is_excused_by_member() {
             member
         } else {
@@ -287,23 +301,9 @@ impl Findings {
             .map(|violation| (violation.rule, &mut violation.finding))
     }
 
+    /// Whether there is a violation that is more than changed behaviour.
     pub(super) fn has_violation(&self) -> bool {
-        self.is_violated_by(self)
-    }
-
-    /// Whether the findings of a part of the run have a violation that is more than changed behaviour.
-    pub(super) fn is_violated_by(&self, part: &Self) -> bool {
-        part.violations()
-            .any(|(rule, _)| self.waived(rule).is_none())
-    }
-
-    /// The statement of a rule that does not bind the run's build: an observed rule, on a build newer than the known releases.
-    fn waived(&self, rule: Rule) -> Option<&'static str> {
-        if self.is_newer_build {
-            rule.observed
-        } else {
-            None
-        }
+        self.violations().any(|(rule, _)| rule.observed.is_none())
     }
 
     /// Adds a reason why the guarantee, or a part of it, could not be judged.
@@ -371,7 +371,7 @@ impl Findings {
             rule, mut finding, ..
         } in std::mem::take(&mut self.violations)
         {
-            finding.facts.observed_rule = self.waived(rule).map(str::to_owned);
+            finding.facts.observed_rule = rule.observed.map(str::to_owned);
             findings.push(finding);
         }
         sort_by_harm(&mut findings, false);

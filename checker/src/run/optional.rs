@@ -250,6 +250,10 @@ impl Run<'_> {
         .collect()
     }
 
+    pub(crate) fn is_newer_build(&self) -> bool {
+        self.conformance.is_newer_build
+    }
+
     /// The minor version of the run directory's format, if the run was read from one.
     pub(crate) fn format_minor(&self) -> Option<u32> {
         self.conformance.format_minor

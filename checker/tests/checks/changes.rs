@@ -5,7 +5,7 @@ use checker::judge::{Options, judge};
 use checker::known::{Frequency, KnownBug, Signature};
 use checker::run::Recorded;
 use checker::verdict::{Exit, Guarantee, Judgement};
-use serde_json::{Value, json};
+use serde_json::{Value, from_value, json};
 use testkit::cluster::{Sim, id};
 
 use super::headers::{call, on_etcd, status, write};
@@ -37,6 +37,7 @@ fn with_statuses(changes: &[Value]) -> Recorded {
 
 fn judge_on(records: &Recorded, is_newer_build: bool, bugs: Vec<KnownBug>) -> Judgement {
     let mut run = on_etcd(records);
+    run.conformance.records_watch_protocol = true;
     run.conformance.is_newer_build = is_newer_build;
     judge(
         &mut run,
@@ -67,7 +68,25 @@ fn an_observed_rule_binds_only_known_releases() {
         json!({"db_size": 8195, "db_size_in_use": 5}),
     ];
     let leaders = ["m1", "m3"].map(|name| json!({"header": {"leader_id": id(name).to_string()}}));
+    let canceled_with_reason = run_with(|sim| {
+        let id = sim.invoke(
+            "m2",
+            None,
+            from_value(json!({"op": "watch", "key": "other"})).unwrap(),
+        );
+        let header = sim.header("m2");
+        let meanwhile = json!({"taken_back": sim.tick()});
+        for response in [
+            json!({"header": header, "created": true}),
+            json!({"header": header, "canceled": true, "cancel_reason": "on request", "meanwhile": meanwhile}),
+        ] {
+            let message =
+                json!({"type": "watch", "id": id, "at": sim.tick(), "response": response});
+            sim.history.push(from_value(message).unwrap());
+        }
+    });
     for (records, rule) in [
+        (canceled_with_reason, "cancel reason"),
         (stale_users, "other than those of the KV service"),
         (with_statuses(&odd_sizes), "whole pages"),
         (with_statuses(&leaders), "at most one leader"),
@@ -162,9 +181,5 @@ fn a_grant_may_leave_its_revision_unset() {
         );
     });
     let judgement = judge_on(&records, false, Vec::new());
-    assert_eq!(judgement.broken().count(), 0, "{judgement:#?}");
-    assert_eq!(
-        judgement.checks[0].verdict,
-        checker::verdict::Verdict::Holds
-    );
+    assert_eq!(exit(&judgement), Exit::Holds, "{judgement:#?}");
 }

@@ -97,6 +97,11 @@ impl Script {
                 );
                 self.cite();
             }
+            "overloaded-since-snapshot" => {
+                self.add("received-snapshot");
+                let put = json!({"op": "put", "key": "a", "value": "v"});
+                self.fail(put, 8, "etcdserver: too many requests");
+            }
             "snapshot-since-login" => {
                 self.add("login");
                 self.add("received-snapshot");

@@ -111,6 +111,7 @@ pub(super) fn check(
                 }
             }
             let has_right_events = !delivered.breaches.has_wrong_events();
+            delivered.breaches.inherit_build(findings);
             rules.judge(watch, earlier, &mut delivered.breaches);
             if is_exact && has_right_events {
                 rules.judge_order(watch, &known_events, &mut delivered.breaches);
@@ -142,7 +143,7 @@ pub(super) fn check(
                 } else {
                     count_watch(watch, &delivered, &serving, findings);
                 }
-                if !findings.is_violated_by(&delivered.breaches) {
+                if !delivered.breaches.has_violation() {
                     report_unfinished(run, watch, earlier, &serving, findings);
                 }
             }

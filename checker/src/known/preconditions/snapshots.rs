@@ -114,9 +114,8 @@ pub(super) fn overloaded_since_snapshot(
     finding: &Finding,
     since: u64,
 ) -> Option<Trigger> {
-    let ([member], Some(at)) = (&finding.members[..], finding.at) else {
-        return None;
-    };
+    let member = finding.odd.first().or(finding.members.first())?;
+    let at = finding.at?;
     let writes = || run.all_ops().filter(|op| op.request.writes());
     let own = writes().filter(|op| op.member == member && op.ret.is_some_and(|ret| ret <= at));
     let rejected = own.max_by_key(|op| op.ret)?;
