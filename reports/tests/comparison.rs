@@ -3,8 +3,8 @@
 use checker::verdict::Exit;
 use reports::suite::Problem;
 use reports::suite::comparison::{
-    ChangedLines, Comparison, Difference, Results, github_annotations, github_summary, html, junit,
-    text,
+    ChangedLines, Comparison, Difference, Results, SizedFunction, github_annotations,
+    github_summary, html, junit, text,
 };
 
 use crate::suite::{assert_fits, story, suite};
@@ -186,6 +186,35 @@ fn a_pass_says_how_much_of_the_change_ran() {
     let annotations = github_annotations(&results);
     assert!(annotations[0].starts_with("::warning file=server/a%2Cb.go,line=3,endLine=5,"));
     assert!(annotations[2].starts_with("::notice file=server/a%2Cb.go,line=5,endLine=5,"));
+}
+
+#[test]
+fn a_result_names_the_largest_functions_that_never_ran_and_what_ran_on_new_alone() {
+    let mut results = results(Vec::new(), None);
+    assert!(!all_formats(&results).concat().contains("Never ran"));
+    let comparison = &mut results.comparison;
+    comparison.functions.never_ran = ["copy", "catchUp", "verify", "hash", "lock"]
+        .map(|name| SizedFunction {
+            name: format!("go.etcd.io/etcd/server/v3/storage/backend.{name}"),
+            bytes: 64,
+        })
+        .into();
+    comparison.coverage.scenarios = vec!["steady".into()];
+    comparison.coverage.new_only = vec![("window".into(), "no function copy".into())];
+    comparison.coverage.new_gates = vec!["--feature-gates=Fast=true".into()];
+    let [text, html, junit, summary, _] = all_formats(&results);
+    for report in [&text, &html, &summary] {
+        for part in [
+            "Never ran",
+            "backend.copy, backend.catchUp, backend.verify and 2",
+            "1 on new alone",
+            "1 new gate",
+        ] {
+            assert!(report.contains(part), "{part}: {report}");
+        }
+    }
+    assert!(html.contains("backend.lock: 64 bytes") && html.contains("window: no function copy"));
+    assert!(junit.contains(r#"name="window""#), "{junit}");
 }
 
 #[test]

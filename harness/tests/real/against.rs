@@ -154,21 +154,14 @@ fn invalid_arguments_are_named() {
     }
 }
 
-#[test]
-#[ignore = "needs etcd 3.7.4 and ptrace"]
-fn a_disabled_function_is_reached_and_reported_by_its_effect() {
-    let gauntlet = Gauntlet::new();
+/// Writes `./etcd`, which is 3.7.4 with functions that return at once, and `brief.toml`. Returns the functions' full names.
+fn disable_functions<const N: usize>(gauntlet: &Gauntlet, names: [&str; N]) -> [String; N] {
     let dir = gauntlet.out.path();
-    assert!(
-        gauntlet
-            .call(&["etcd", "install", "3.7.4"])
-            .status
-            .success()
-    );
+    let installed = gauntlet.call(&["etcd", "install", "3.7.4"]);
+    assert!(installed.status.success());
     let release = String::from_utf8(gauntlet.call(&["etcd", "path", "3.7.4"]).stdout).unwrap();
     let symbols = failpoints::symbol::Symbols::open(release.trim().as_ref()).unwrap();
     let mut binary = fs::read(release.trim()).unwrap();
-    let names = ["etcdhttp.installLivezEndpoints", "etcdmain.startGRPCProxy"];
     let functions = names.map(|name| symbols.find(name).unwrap());
     for function in functions {
         // Go's linker maps the start of the file to this address. 0xc3 is RET.
@@ -177,20 +170,88 @@ fn a_disabled_function_is_reached_and_reported_by_its_effect() {
     fs::write(dir.join("etcd"), binary).unwrap();
     fs::set_permissions(dir.join("etcd"), fs::Permissions::from_mode(0o755)).unwrap();
     fs::write(dir.join("brief.toml"), SCENARIO).unwrap();
+    functions.map(|function| function.name.to_owned())
+}
 
-    let (code, results) = compare(&gauntlet, "brief.toml --store ./etcd --against etcd@3.7.4");
+const PROXY: &str = "etcdmain.startGRPCProxy";
+const PATCHED: &str = "--store ./etcd --against etcd@3.7.4";
+
+#[test]
+#[ignore = "needs etcd 3.7.4 and ptrace"]
+fn a_disabled_function_is_reached_and_reported_by_its_effect() {
+    let gauntlet = Gauntlet::new();
+    let [livez, proxy] = disable_functions(&gauntlet, ["etcdhttp.installLivezEndpoints", PROXY]);
+
+    let (code, results) = compare(&gauntlet, &format!("brief.toml {PATCHED}"));
     let comparison = &results["comparison"];
     assert_eq!(code, 1, "{results}");
     assert_eq!(
         comparison["differences"][0]["id"], "endpoint:/livez",
         "{results}"
     );
-    assert_eq!(
-        comparison["functions"]["reached"],
-        json!([functions[0].name])
+    assert_eq!(comparison["functions"]["reached"], json!([livez]));
+    assert_eq!(comparison["functions"]["not_reached"], json!([proxy]));
+}
+
+#[test]
+#[ignore = "needs etcd 3.7.4 and ptrace"]
+fn a_change_is_tested_only_by_code_that_runs_beyond_the_start_up() {
+    let restart = "step = [{ do = 'kill', target = 'm1' }, { do = 'restart', target = 'm1' }]";
+    // Both only log, and run before a member has served. The second runs for later reads too.
+    for (function, expected) in [
+        ("embed.print", 2),
+        ("txn.WarnOfExpensiveReadOnlyRangeRequest", 0),
+    ] {
+        let gauntlet = Gauntlet::new();
+        let [function, proxy] = disable_functions(&gauntlet, [function, PROXY]);
+        let scenario = format!("{restart}\n{SCENARIO}");
+        fs::write(gauntlet.out.path().join("brief.toml"), scenario).unwrap();
+        // The second shard has no scenario of its own.
+        let (code, results) = compare(&gauntlet, &format!("brief.toml {PATCHED} --shard 2/2"));
+        assert_eq!(code, expected, "{results}");
+        let functions = &results["comparison"]["functions"];
+        assert_eq!(functions["reached"], json!([function]));
+        assert_eq!(functions["never_ran"][0]["name"], proxy);
+    }
+}
+
+#[test]
+#[ignore = "needs etcd 3.7.4, 3.5.16 and ptrace"]
+fn a_function_or_gate_that_the_base_lacks_runs_on_the_new_build_alone() {
+    let gauntlet = Gauntlet::new();
+    let dir = gauntlet.out.path();
+    // Without reads, no known bug of 3.7 makes the builds differ.
+    let writes = format!("{SCENARIO}profile = 'writes'\n");
+    let hold = "[[step]]\ndo = 'arm'\ntarget = 'm1'\nfault = 'put'\nsymbol = 'txn.Put'\nact = 'hold'\nfor = '10 ms'\n\
+                [[step]]\ndo = 'puts'\nprefix = 'held/'\ncount = 1\n";
+    fs::write(
+        dir.join("held.toml"),
+        writes.replace("brief", "held") + hold,
+    )
+    .unwrap();
+    fs::write(dir.join("brief.toml"), writes).unwrap();
+    let (code, results) = compare(
+        &gauntlet,
+        "brief.toml held.toml --store etcd@3.7.4 --against etcd@3.5.16",
     );
+    let coverage = &results["comparison"]["coverage"];
+    assert_eq!(code, 0, "{results}");
+    assert_eq!(coverage["scenarios"], json!(["brief"]));
+    assert_eq!(coverage["new_only"][0][0], "held");
+    let flipped = coverage["new_gates"].as_array().unwrap();
+    let gate = json!("--feature-gates=PriorityRequest=true");
+    assert!(flipped.contains(&gate), "{coverage}");
+
+    let expect = "[[step]]\ndo = 'expect'\ntarget = 'm1'\nlog = 'never logged'\nwithin = '1 s'\n";
+    fs::write(dir.join("held.toml"), text(&dir.join("held.toml")) + expect).unwrap();
+    let (code, results) = compare(
+        &gauntlet,
+        "held.toml --store etcd@3.7.4 --against etcd@3.5.16",
+    );
+    let difference = &results["comparison"]["differences"][0];
     assert_eq!(
-        comparison["functions"]["not_reached"],
-        json!([functions[1].name])
+        (code, &difference["new_only"]),
+        (1, &json!(true)),
+        "{results}"
     );
 }

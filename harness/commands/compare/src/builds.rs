@@ -1,4 +1,4 @@
-//! The two builds, and the equal conditions under which they run.
+//! The two builds, and the conditions under which they run: equal ones, unless only the new build can run a scenario.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -21,6 +21,8 @@ pub(crate) const BUILD_NAMES: [&str; 2] = ["new", "base"];
 /// The builds, and what their runs have in common.
 pub(crate) struct Builds<'a> {
     pub(crate) subjects: [Subject; 2],
+    /// The new build with the features that the base lacks, for the runs that it has alone.
+    pub(crate) new_alone: Subject,
     /// The ID of a known bug to plant in the new build.
     pub(crate) bug: Option<&'a str>,
     pub(crate) out: &'a Path,
@@ -72,9 +74,7 @@ impl Builds<'_> {
         let prepare = |build: usize| {
             let mut cell = Cell::new(scenario, &self.subjects[build], seed, self.out);
             cell.bug = self.bug.filter(|_| build == NEW);
-            let run = cell.prepare()?;
-            anyhow::ensure!(run.missing.is_empty(), "{}", run.missing.join("; "));
-            Ok(run)
+            prepare_runnable(&cell)
         };
         let mut new = prepare(NEW)?;
         let mut base = prepare(BASE)?;
@@ -85,6 +85,19 @@ impl Builds<'_> {
             base.plan.cluster.shrink = false;
         }
         Ok([new, base])
+    }
+
+    /// Generates the new build's plan, with these further flags and without regard to the base.
+    pub(crate) fn prepare_alone(
+        &self,
+        scenario: &Scenario,
+        seed: u64,
+        flags: &[String],
+    ) -> anyhow::Result<PreparedRun> {
+        let mut cell = Cell::new(scenario, &self.new_alone, seed, self.out);
+        cell.bug = self.bug;
+        cell.overrides.etcd_args.extend_from_slice(flags);
+        prepare_runnable(&cell)
     }
 
     pub(crate) fn request_runner(
@@ -100,6 +113,12 @@ impl Builds<'_> {
         }
         Ok(runner)
     }
+}
+
+fn prepare_runnable(cell: &Cell<'_>) -> anyhow::Result<PreparedRun> {
+    let run = cell.prepare()?;
+    anyhow::ensure!(run.missing.is_empty(), "{}", run.missing.join("; "));
+    Ok(run)
 }
 
 /// Makes the builds run under the same conditions: without the features that either lacks, and with etcd's assertions
@@ -130,7 +149,9 @@ pub(crate) fn equalize(mut subjects: [Subject; 2]) -> anyhow::Result<[Subject; 2
 }
 
 /// The note of a plan whose build cannot have its constants shrunk.
-pub(crate) fn left_out_shrink(runs: [&PreparedRun; 2]) -> Option<&str> {
+pub(crate) fn left_out_shrink<'a>(
+    runs: impl IntoIterator<Item = &'a PreparedRun>,
+) -> Option<&'a str> {
     runs.into_iter()
         .flat_map(|run| run.plan.left_out())
         .find(|note| *note == SHRINK_LEFT_OUT)

@@ -6,9 +6,10 @@ use checker::history::words::{and, count};
 use checker::verdict::{Exit, Guarantee};
 use reports::suite::Problem;
 use reports::suite::comparison::record::{Build, LedgerEntry, RecordedFailure, Resolution};
-use reports::suite::comparison::{Comparison, Difference, Effect, Status};
+use reports::suite::comparison::{ChangedFunctions, Comparison, Difference, Effect, Status};
 
-use crate::Options;
+use crate::id::MISSED_STEP;
+use crate::{AcceptedDifferences, Options};
 
 /// `unresolved` are the IDs of the probable regressions whose tests did not finish.
 pub(crate) fn problems(
@@ -28,8 +29,9 @@ pub(crate) fn problems(
         problems.push(problem);
         return problems;
     }
-    problems.extend(coverage_problem(comparison, options));
-    problems.extend(reach_problem(comparison, options));
+    problems.extend(
+        coverage_problem(comparison, options).or_else(|| reach_problem(comparison, options)),
+    );
     problems.extend(expectation_problem(comparison, options));
     problems
 }
@@ -55,7 +57,18 @@ fn unresolved_problem(comparison: &Comparison, unresolved: &BTreeSet<String>) ->
     };
     let mut ids = unresolved.clone();
     ids.extend(open().map(|entry| entry.failure.id.clone()));
-    let (title, message) = if open().any(has_base_stopped) {
+    // No retest can confirm these, so more time would not help.
+    let unconfirmable = comparison.differences.iter().find(|found| {
+        (found.new_only || found.id.starts_with(MISSED_STEP))
+            && open().any(|entry| entry.failure.id == found.id)
+    });
+    let (title, message) = if let Some(found) = unconfirmable {
+        let message = format!(
+            "{} is inconclusive: {} Correct the scenario or the build, or accept \"{}\" in the --known file",
+            found.scenario, found.summary, found.id
+        );
+        ("inconclusive scenario", message)
+    } else if open().any(has_base_stopped) {
         let message = "Base fails the same plan in another way, so its runs cannot show whether it has this too. Read the report";
         ("rare violation", message.to_owned())
     } else if open().any(|entry| entry.failure.violation.is_some()) {
@@ -90,7 +103,7 @@ fn change_problem(comparison: &Comparison) -> Option<Problem> {
 fn coverage_problem(comparison: &Comparison, options: &Options<'_>) -> Option<Problem> {
     let coverage = &comparison.coverage;
     let required = options.required.iter().map(|scenario| &scenario.name);
-    let tested = [&coverage.scenarios[..], &coverage.searched].concat();
+    let tested = coverage.tested_scenarios();
     let missing = Vec::from_iter(required.filter(|name| !tested.contains(name)));
     let has_nothing_run = tested.is_empty() && coverage.sequences == 0;
     if has_nothing_run && options.required.is_empty() && options.shard.is_some() {
@@ -153,25 +166,34 @@ fn expectation_problem(comparison: &Comparison, options: &Options<'_>) -> Option
     ))
 }
 
-/// Returns a problem if a whole suite ran without executing any of the changed code, which prevents a pass.
-fn reach_problem(comparison: &Comparison, options: &Options<'_>) -> Option<Problem> {
-    let functions = &comparison.functions;
-    let is_accepted = |name: &String| {
-        let id = format!("unreached:{name}");
-        options.accepted.reason(&id, "").is_some()
-    };
-    let is_partial = !options.generates_requests || options.shard.is_some();
-    if is_partial || !functions.reached.is_empty() || functions.not_reached.iter().all(is_accepted)
-    {
+/// If the runs have not tested the change, its largest function that never ran and is not accepted. Start-up code tests
+/// a change only if the change has nothing else.
+pub(crate) fn untested_function<'a>(
+    functions: &'a ChangedFunctions,
+    accepted: &AcceptedDifferences,
+) -> Option<&'a str> {
+    if functions.ran_beyond_startup {
         return None;
     }
+    let mut names = functions.never_ran.iter().map(|found| found.name.as_str());
+    names.find(|name| accepted.reason(&format!("unreached:{name}"), "").is_none())
+}
+
+fn reach_problem(comparison: &Comparison, options: &Options<'_>) -> Option<Problem> {
+    let functions = &comparison.functions;
+    let name = untested_function(functions, options.accepted)?;
+    let what_ran = if functions.reached.is_empty() {
+        "No run reached a changed function, so the change was not tested"
+    } else {
+        "The change was not tested beyond the code that runs at every start"
+    };
+    let search = if options.generates_requests {
+        "Pass a longer --for, add"
+    } else {
+        "Add"
+    };
     let message = format!(
-        "No run reached a changed function, so the change was not tested. Pass a longer --for, add a scenario, or accept \
-         \"unreached:{}\" in the --known file",
-        functions
-            .not_reached
-            .iter()
-            .find(|name| !is_accepted(name))?
+        "{what_ran}. {search} a scenario that reaches it, or accept \"unreached:{name}\" in the --known file"
     );
     Some(Problem::new(
         Exit::Inconclusive,

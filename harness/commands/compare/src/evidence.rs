@@ -19,6 +19,9 @@ use reports::suite::comparison::{DifferenceKind, Effect};
 /// The highest probability that a whole comparison of two equal builds reports a regression.
 pub(crate) const FALSE_ALARM_RATE: f64 = 0.01;
 
+/// The number of retests that an open failure gets however late it occurs. As many passes clear a single timeout.
+pub(crate) const RECHECKS: u32 = 2;
+
 /// Whether one pair of runs matches a suspected difference, contradicts it, or does neither.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PairResult {

@@ -82,7 +82,9 @@ impl Trial {
     ) -> anyhow::Result<Observation> {
         match self.prepare(scenario, builds) {
             Ok(runs) => {
-                let mut run = runs[build].clone();
+                let Some(mut run) = runs.get(build).cloned() else {
+                    return Ok(Observation::skipped("only the new build can run it".into()));
+                };
                 if self.is_strict {
                     run.plan.cluster.crash_model = Metadata::Strict;
                 }
@@ -123,7 +125,7 @@ impl Trial {
                 observation.faults = faults.collect();
                 observation
                     .not_checked
-                    .extend(left_out_shrink(runs.each_ref()).map(str::to_owned));
+                    .extend(left_out_shrink(runs).map(str::to_owned));
                 Ok(observation)
             }
             Err(why) => Ok(Observation::skipped(why.clone())),

@@ -1,7 +1,7 @@
-//! Relates a run's first failed step to the exits that were recorded while it ran.
+//! Relates a run's first failed or missed step to the exits that were recorded while it ran.
 
 use checker::history::StepOutcome;
-use checker::history::{ObservationRecord, ProcessEventKind};
+use checker::history::{FaultAction, ObservationRecord, ProcessEventKind};
 use checker::run::Recorded;
 
 pub(crate) struct FailedStep<'a> {
@@ -17,10 +17,14 @@ pub(crate) struct FailedStep<'a> {
 
 impl<'a> FailedStep<'a> {
     pub(crate) fn first(recorded: &'a Recorded) -> Option<Self> {
-        let failed = recorded
-            .steps()
-            .into_iter()
-            .filter(|step| step.outcome.is_failure());
+        let failed = recorded.steps().into_iter().filter(|step| {
+            // These say why the whole run ended early.
+            let is_end = matches!(
+                step.kind(),
+                Some(FaultAction::Run | FaultAction::FailedStart | FaultAction::Heal)
+            );
+            step.outcome.is_failure() || step.outcome == StepOutcome::Skipped && !is_end
+        });
         let step = failed.min_by_key(|step| step.ended)?;
         Some(Self {
             step: step.index,
@@ -32,6 +36,11 @@ impl<'a> FailedStep<'a> {
             failed: step.last_at(),
             observations: &recorded.observations.list,
         })
+    }
+
+    /// Whether the step's fault was never hit, or its anchor is stale, which leaves every check inconclusive.
+    pub(crate) fn is_missed_step(&self) -> bool {
+        self.outcome == StepOutcome::Skipped
     }
 
     /// Whether the store rejected the step's last request, which a busy machine does not cause.
@@ -74,6 +83,18 @@ mod tests {
             faults: Records::whole(from_value(json!(faults)).unwrap()),
             observations: Records::whole(vec![observation]),
             ..Recorded::default()
+        }
+    }
+
+    #[test]
+    fn a_fault_that_was_never_hit_is_a_failure_unless_a_step_failed_before() {
+        for (missed_at, expected) in [(15, ("arm", true)), (25, ("defragment", false))] {
+            let phase = json!({"type": "phase", "at": 0, "phase": "traffic"});
+            let mut recorded = record(from_value(phase).unwrap());
+            let missed = json!({"type": "fault", "step": 1, "at": missed_at, "action": "arm", "targets": [], "phase": "skipped"});
+            recorded.faults.list.push(from_value(missed).unwrap());
+            let failed = FailedStep::first(&recorded).unwrap();
+            assert_eq!((failed.action, failed.is_missed_step()), expected);
         }
     }
 

@@ -97,7 +97,7 @@ pub(crate) fn effect_of_number(
         // A path that starts to respond may be a repair, or may have lost its protection.
         DifferenceId::Endpoint { .. } => worse_if(!(200.0..300.0).contains(&new), Effect::Changed),
         // An error that is no longer logged may still occur, and an inconclusive check proves no fault of the base.
-        DifferenceId::Log(_) | DifferenceId::CheckFailure(_) => {
+        DifferenceId::Log(_) | DifferenceId::MissedStep(_) | DifferenceId::CheckFailure(_) => {
             worse_if(new > base, Effect::Changed)
         }
         DifferenceId::Measurement { name, .. } => match measurement.map(|row| row.worse) {

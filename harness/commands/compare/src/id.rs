@@ -8,6 +8,9 @@ use measure::Measurement;
 use reports::suite::comparison::DifferenceKind;
 use reports::suite::comparison::record::RecordedFailure;
 
+/// The start of the ID of a missed step.
+pub(crate) const MISSED_STEP: &str = "failure:missed:";
+
 /// A value on which two builds can differ.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum DifferenceId {
@@ -31,6 +34,8 @@ pub(crate) enum DifferenceId {
     ProcessExit,
     RunFailure,
     StepFailure(String),
+    /// A step with this action missed its anchor, or its fault was never hit.
+    MissedStep(String),
     CheckFailure(Guarantee),
     /// A measurement of the whole run, or of the steps with an action.
     Measurement {
@@ -142,9 +147,10 @@ impl DifferenceId {
             Self::Endpoint { .. } | Self::Metric { .. } | Self::FileMode(_) | Self::ProcessExit => {
                 DifferenceKind::Endpoint
             }
-            Self::RunFailure | Self::StepFailure(_) | Self::CheckFailure(_) => {
-                DifferenceKind::Failure
-            }
+            Self::RunFailure
+            | Self::StepFailure(_)
+            | Self::MissedStep(_)
+            | Self::CheckFailure(_) => DifferenceKind::Failure,
             Self::Measurement { .. } | Self::MetricValue(_) => DifferenceKind::Measurement,
             Self::Log(_) => DifferenceKind::Log,
             Self::Behaviour(_) => DifferenceKind::Behaviour,
@@ -167,6 +173,10 @@ impl DifferenceId {
             names.extend(short.map(|(short, _)| short.to_owned()));
         }
         names
+    }
+
+    pub(crate) fn is_missed_step(&self) -> bool {
+        matches!(self, Self::MissedStep(_))
     }
 
     pub(crate) fn is_crash(&self) -> bool {
@@ -249,6 +259,7 @@ impl fmt::Display for DifferenceId {
             Self::ProcessExit => f.write_str("process:exit"),
             Self::RunFailure => f.write_str("failure:run"),
             Self::StepFailure(action) => write!(f, "failure:step:{action}"),
+            Self::MissedStep(action) => write!(f, "{MISSED_STEP}{action}"),
             Self::CheckFailure(guarantee) => write!(f, "failure:check:{guarantee}"),
             Self::Measurement { name, action } => {
                 write!(f, "measurement:{name}{}", optional(action.as_ref()))

@@ -348,7 +348,11 @@ impl Investigation {
             status,
             summary: suspect.summary(),
             new: suspect.describe_value(NEW),
-            base: suspect.describe_value(BASE),
+            base: match self.trial.base_lacks.get() {
+                Some(why) => format!("cannot run it: {why:.300}"),
+                None => suspect.describe_value(BASE),
+            },
+            new_only: self.trial.is_new_only(),
             scenario: self.trial.name().to_owned(),
             seed: seed.to_string(),
             pairs: suspect.retests + 1,
@@ -361,7 +365,7 @@ impl Investigation {
             reason: None,
             by_design: false,
             story,
-            variations: self.trial.variations.clone(),
+            variations: [&self.trial.variations[..], &self.trial.gates].concat(),
             related: None,
         })
     }

@@ -24,10 +24,8 @@ use reports::suite::comparison::record::{
     Build, LedgerEntry, RecordedFailure, Resolution, RunEnd, RunPurpose, RunRecord,
 };
 
+use crate::evidence::RECHECKS;
 use crate::id::needs_same_cause;
-
-/// The number of retests that an open failure gets however late it occurs. As many passes clear a single timeout.
-pub(crate) const RECHECKS: u32 = 2;
 
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
@@ -59,6 +57,10 @@ impl Ledger {
 
     pub(crate) fn entries_of(&self, plan: u64) -> &[LedgerEntry] {
         self.entries.get(&plan).map_or(&[], Vec::as_slice)
+    }
+
+    pub(crate) fn count_runs(&self, plan: u64) -> usize {
+        self.runs.get(&plan).map_or(0, Vec::len)
     }
 
     /// The violations on a plan that a rerun should ignore: those of the base build, and the accepted ones.

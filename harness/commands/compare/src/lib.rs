@@ -9,6 +9,7 @@
 //! - An `investigation` retests a trial's suspects on fresh pairs, until the test in `evidence` decides. For a violation,
 //!   a `pursuit` first makes it repeat, aimed at its `origin`, and `stories` describes it.
 //! - `scheduler` divides the time between new trials and retests, and `pacing` keeps them from crowding the processors.
+//!   It also judges the trials that only the new build can run.
 //! - The `ledger` has every run, and decides which failures of the new build are open. The `conclusion` follows from it.
 //!   `warnings` describes the other failures, and keeps their runs.
 #![forbid(unsafe_code)]
@@ -72,7 +73,7 @@ pub struct Options<'a> {
     /// Scenarios that run `runs` times however little time there is.
     pub required: &'a [Scenario],
     pub runs: u64,
-    /// Scenarios that run while there is time.
+    /// Scenarios that run while there is time, or if nothing else has reached the change. They include other shards'.
     pub optional: &'a [Scenario],
     /// Request sequences that must run.
     pub sequences: &'a [Sequence],
@@ -120,10 +121,12 @@ pub fn compare_and_save(
     mut on_progress: impl FnMut(Progress<'_>),
     mut save: impl FnMut(Comparison, Vec<Problem>),
 ) -> anyhow::Result<(Comparison, Vec<Problem>)> {
+    let new_alone = new.clone();
     let subjects = builds::equalize([new, base])?;
     let changes = Changes::between(&subjects);
     let builds = Builds {
         subjects,
+        new_alone,
         changed_functions: changes.can_trace().then(|| changes.short_names()),
         bug: options.bug,
         out: options.out,
@@ -190,6 +193,7 @@ pub fn compare_and_save(
 fn execute(job: &mut Job, builds: &Builds<'_>) -> anyhow::Result<Observation> {
     let (start, breakpoints) = (Instant::now(), job.breakpoints.take());
     let counted = std::mem::take(&mut job.counted);
+    let rechecked = std::mem::take(&mut job.rechecked);
     let run = || match job
         .deadline
         .limit(|| job.trial.run(builds, job.build, &job.aim))
@@ -212,7 +216,8 @@ fn execute(job: &mut Job, builds: &Builds<'_>) -> anyhow::Result<Observation> {
     let run = || meter.measure(run);
     let (observation, reached) = match breakpoints {
         Some((symbols, addresses)) => {
-            let (observation, reached) = ReachProbe::count(symbols, addresses, counted, run);
+            let (observation, reached) =
+                ReachProbe::count(symbols, addresses, counted, rechecked, run);
             (observation, Some(reached))
         }
         None => (run(), None),

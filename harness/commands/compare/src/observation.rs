@@ -17,6 +17,7 @@ use measure::limits::AFTER_FAILURE;
 use measure::{Measurement, Tolerance, Unit, Worse};
 use reports::suite::comparison::DifferenceKind;
 use runner::campaign::Outcome;
+use runner::cluster::Reached;
 use runner::judging::Symptoms;
 use runner::run::{judging, measurements};
 use runner::survey::Surveyed;
@@ -150,9 +151,8 @@ pub(crate) struct Observation {
     pub(crate) dir: Option<PathBuf>,
     /// If a [warning](crate::warnings) may need the directory, this is set instead of deleting it.
     pub(crate) is_released: Option<Arc<AtomicBool>>,
-    /// The number of hits at each address of the changed code that ran, or why tracing failed. `None` if no breakpoints
-    /// were set.
-    pub(crate) reached: Option<Result<BTreeMap<u64, u64>, String>>,
+    /// The changed code that ran, or why tracing failed. `None` if no breakpoints were set.
+    pub(crate) reached: Option<Result<Reached, String>>,
 }
 
 /// The members that the violations of a guarantee name.
@@ -378,8 +378,8 @@ impl Observation {
         }
     }
 
-    /// Records the first failed step or, if there is none, the inconclusive checks. Later failures are likely
-    /// consequences.
+    /// Records the first failed or missed step or, if there is none, the inconclusive checks. Later failures are
+    /// likely consequences.
     fn add_failures(&mut self, dir: &Path, judgement: &Judgement) -> anyhow::Result<()> {
         let recorded = Recorded::read(dir)?;
         if let Some(failed) = FailedStep::first(&recorded) {
@@ -388,10 +388,16 @@ impl Observation {
                 .split_whitespace()
                 .collect::<Vec<_>>()
                 .join(" ");
-            let mut signal = Signal::event(&format!("The step {} fails: {reason}", failed.action));
+            let action = failed.action.to_owned();
+            let (id, text) = if failed.is_missed_step() {
+                (DifferenceId::MissedStep(action), reason)
+            } else {
+                let text = format!("The step {action} fails: {reason}");
+                (DifferenceId::StepFailure(action), text)
+            };
+            let mut signal = Signal::event(&text);
             signal.is_timeout = !failed.was_rejected();
             signal.origin.step = Some(failed.step);
-            let id = DifferenceId::StepFailure(failed.action.to_owned());
             let crashed = blamed_members(judgement, Guarantee::ProcessStaysUp);
             if signal.is_timeout && crashed.iter().any(|member| failed.met_exit_of(member)) {
                 self.crash_effects.push(id.clone());
@@ -546,7 +552,8 @@ impl Observation {
 
     pub(crate) fn hit_counts(&self) -> &BTreeMap<u64, u64> {
         static NONE: BTreeMap<u64, u64> = BTreeMap::new();
-        self.reached.iter().flatten().next().unwrap_or(&NONE)
+        let reached = self.reached.iter().flatten().next();
+        reached.map_or(&NONE, |reached| &reached.counts)
     }
 
     pub(crate) fn has_verdict(&self) -> bool {

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::builds::{BASE, BUILD_NAMES, NEW};
 use crate::comparable;
-use crate::evidence::{ErrorBudget, PairResult, SequentialTest};
+use crate::evidence::{ErrorBudget, PairResult, RECHECKS, SequentialTest};
 use crate::harm::{self, Severity};
 use crate::id::{DifferenceId, needs_same_cause};
 use crate::logs::without_numbers;
@@ -418,6 +418,11 @@ impl Suspect {
         budget: &mut ErrorBudget,
         is_pursued: bool,
     ) {
+        if self.id.is_missed_step() {
+            self.matches += u32::from(self.compare_values(pair) == PairResult::Match);
+            self.retests += 1;
+            return;
+        }
         if is_pursued && self.test.is_none() {
             self.test = Some(budget.start_safety_test());
         }
@@ -485,6 +490,10 @@ impl Suspect {
     }
 
     pub(crate) fn has_retests_left(&self) -> bool {
+        // However often a step misses its anchor, the build may only have moved its code. Retests merely rule out chance.
+        if self.id.is_missed_step() {
+            return self.retests < RECHECKS;
+        }
         // Runs of the base build that stop before a violation cannot confirm it.
         let is_futile = self.kind() == DifferenceKind::Violation
             && self.retests >= VIOLATION_PATIENCE * self.samples[BASE].len() as u32;

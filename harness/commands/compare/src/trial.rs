@@ -1,4 +1,4 @@
-//! A trial is one workload with one seed, which either build can run.
+//! A trial is one workload with one seed, which both builds run, or the new build alone if the base cannot.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -59,6 +59,10 @@ pub(crate) struct Trial {
     pub(crate) seed: u64,
     /// The names of the variations that were applied to the scenario.
     pub(crate) variations: Vec<String>,
+    /// The flags that flip feature gates which only the new build has.
+    pub(crate) gates: Vec<String>,
+    /// Why only the new build runs it. Unless it has gates, this is known only once a run has been prepared.
+    pub(crate) base_lacks: OnceLock<String>,
     /// `None` for a trial that runs only because it is required.
     pub(crate) source: Option<Source>,
     /// The rows of a generator that it has.
@@ -81,7 +85,7 @@ pub(crate) struct Trial {
     pub(crate) plan: u64,
     /// The plan of the workload's scenario, before it is adapted to a build.
     outline: OnceLock<Option<Plan>>,
-    prepared: OnceLock<Result<[PreparedRun; 2], String>>,
+    prepared: OnceLock<Result<Vec<PreparedRun>, String>>,
 }
 
 impl Trial {
@@ -89,6 +93,8 @@ impl Trial {
         Self {
             label: workload.name().to_owned(),
             variations: Vec::new(),
+            gates: Vec::new(),
+            base_lacks: OnceLock::new(),
             source: None,
             rows: Vec::new(),
             workload,
@@ -107,6 +113,10 @@ impl Trial {
 
     pub(crate) fn name(&self) -> &str {
         self.workload.name()
+    }
+
+    pub(crate) fn is_new_only(&self) -> bool {
+        self.base_lacks.get().is_some()
     }
 
     /// A trial with both plans changed. `None` if that fails, or this trial has not run.
@@ -248,18 +258,32 @@ impl Trial {
         }
     }
 
-    /// The runs of the scenario on both builds, or the reason why either cannot run it.
+    /// The runs of the scenario by build, without the base's if it cannot run it. Otherwise the reason why nothing runs.
     pub(crate) fn prepare(
         &self,
         scenario: &Scenario,
         builds: &Builds<'_>,
-    ) -> &Result<[PreparedRun; 2], String> {
-        let prepare = || {
-            builds
-                .prepare(scenario, self.seed)
-                .map_err(|error| causes(&error))
+    ) -> &Result<Vec<PreparedRun>, String> {
+        let alone = || {
+            let run = builds.prepare_alone(scenario, self.seed, &self.gates);
+            run.map(|run| vec![run]).map_err(|error| causes(&error))
         };
-        self.prepared.get_or_init(prepare)
+        self.prepared.get_or_init(|| {
+            if self.is_new_only() {
+                return alone();
+            }
+            let why = match builds.prepare(scenario, self.seed) {
+                Ok(pair) => return Ok(pair.into()),
+                Err(error) => causes(&error),
+            };
+            // Sound builds fail under the strict model too, so only a difference means anything.
+            if self.is_strict {
+                return Err(why);
+            }
+            let runs = alone()?;
+            self.base_lacks.get_or_init(|| why);
+            Ok(runs)
+        })
     }
 }
 

@@ -98,7 +98,7 @@ pub use self::logs::LogTail;
 pub use self::member::Life;
 use self::member::{Control, Lineage, Member};
 pub(crate) use self::processes::{ShutdownHang, flag_of};
-pub use self::reach::ReachProbe;
+pub use self::reach::{HitPhase, ReachProbe, Reached};
 pub(crate) use self::recording::{RecordedProcess, Recordings};
 pub(crate) use self::restore::RestoreOptions;
 pub(crate) use self::retention::compact_logs;

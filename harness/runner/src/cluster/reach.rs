@@ -2,6 +2,9 @@
 //!
 //! To count executions, some breakpoints are set again at intervals. The count is then a lower bound, and costs the member
 //! little however hot the code is.
+//!
+//! Code that runs before the new cluster serves is *start-up code*, unless it runs again in a member that has served. To
+//! tell, some breakpoints are set once more at that moment.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::Path;
@@ -11,8 +14,12 @@ use std::time::Duration;
 use failpoints::process::Handle;
 use failpoints::symbol::Symbols;
 use failpoints::trace::{Act, Arm, ArmId, Event, Point, Tracer, Tracers};
+use futures_util::FutureExt as _;
 use tokio::sync::broadcast::{Receiver, error::RecvError};
+use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
+
+use super::Cluster;
 
 /// The number of breakpoint addresses per request to the tracer.
 const ADDRESSES_PER_ARM: usize = 1_000;
@@ -20,8 +27,44 @@ const ADDRESSES_PER_ARM: usize = 1_000;
 /// How often the counting breakpoints that were hit are set again.
 const COUNT_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The number of hits at each address that had any, or why a process could not be traced.
-type HitCounts = Result<BTreeMap<u64, u64>, String>;
+/// The instructions that the members of a run executed.
+#[derive(Clone, Debug, Default)]
+pub struct Reached {
+    /// The number of hits at each address that had any.
+    pub counts: BTreeMap<u64, u64>,
+    /// The addresses that were hit before the cluster first served.
+    at_startup: BTreeSet<u64>,
+    /// The addresses that the cluster's first processes hit afterwards. Later processes repeat the start-up.
+    while_serving: BTreeSet<u64>,
+}
+
+/// When a breakpoint was hit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HitPhase {
+    /// Before the cluster first served.
+    Startup,
+    /// Afterwards, in one of its first processes.
+    Serving,
+    /// In a process that was started afterwards.
+    LaterProcess,
+}
+
+impl Reached {
+    pub fn add_hit(&mut self, address: u64, phase: HitPhase) {
+        *self.counts.entry(address).or_default() += 1;
+        match phase {
+            HitPhase::Startup => self.at_startup.insert(address),
+            HitPhase::Serving => self.while_serving.insert(address),
+            HitPhase::LaterProcess => return,
+        };
+    }
+
+    /// Whether the address was hit, and not only as a part of every start.
+    pub fn ran_beyond_startup(&self, address: u64) -> bool {
+        self.while_serving.contains(&address)
+            || self.counts.contains_key(&address) && !self.at_startup.contains(&address)
+    }
+}
 
 tokio::task_local! {
     static CURRENT: Arc<ReachProbe>;
@@ -35,7 +78,20 @@ pub struct ReachProbe {
     entries: Vec<u64>,
     /// The entries whose breakpoints are set again after a hit, each until it has had this many.
     counted: BTreeMap<u64, u64>,
-    reached: Mutex<HitCounts>,
+    /// The entries whose breakpoints are set again once the cluster serves, if they were hit before.
+    rechecked: BTreeSet<u64>,
+    has_served: watch::Sender<bool>,
+    /// The hits so far, or why a process could not be traced.
+    reached: Mutex<Result<Reached, String>>,
+}
+
+impl Cluster {
+    /// Notes that every member of the new cluster has served.
+    pub(crate) fn end_startup(&self) {
+        if let Some(probe) = &self.inner.tracing.reach {
+            probe.has_served.send_replace(true);
+        }
+    }
 }
 
 impl ReachProbe {
@@ -46,24 +102,26 @@ impl ReachProbe {
         entries: Vec<u64>,
         run: impl FnOnce() -> T,
     ) -> (T, Result<BTreeSet<u64>, String>) {
-        let (result, counts) = Self::count(symbols, entries, BTreeMap::new(), run);
-        (result, counts.map(|counts| counts.into_keys().collect()))
+        let (result, hits) = Self::count(symbols, entries, BTreeMap::new(), BTreeSet::new(), run);
+        (result, hits.map(|hits| hits.counts.into_keys().collect()))
     }
 
     /// Like [`observe`](Self::observe), but returns the number of hits at each address. It is 1 unless `counted` has a higher
-    /// limit for the address.
-    #[doc(hidden)]
+    /// limit for the address, or the address is `rechecked`.
     pub fn count<T>(
         symbols: Arc<Symbols>,
         entries: Vec<u64>,
         counted: BTreeMap<u64, u64>,
+        rechecked: BTreeSet<u64>,
         run: impl FnOnce() -> T,
-    ) -> (T, HitCounts) {
+    ) -> (T, Result<Reached, String>) {
         let probe = Arc::new(Self {
             symbols,
             entries,
             counted,
-            reached: Mutex::new(Ok(BTreeMap::new())),
+            rechecked,
+            has_served: watch::Sender::new(false),
+            reached: Mutex::new(Ok(Reached::default())),
         });
         let result = CURRENT.sync_scope(probe.clone(), run);
         (result, probe.update(|reached| reached.clone()))
@@ -74,11 +132,15 @@ impl ReachProbe {
         CURRENT.try_with(Arc::clone).ok()
     }
 
-    fn wants_hit(&self, reached: &BTreeMap<u64, u64>, entry: &u64) -> bool {
-        reached.get(entry).unwrap_or(&0) < self.counted.get(entry).unwrap_or(&1)
+    fn wants_hit(&self, reached: &Reached, entry: &u64) -> bool {
+        reached.counts.get(entry).unwrap_or(&0) < self.counted.get(entry).unwrap_or(&1)
     }
 
-    fn update<T>(&self, change: impl FnOnce(&mut HitCounts) -> T) -> T {
+    fn rechecks(&self, entry: &u64, phase: HitPhase) -> bool {
+        phase == HitPhase::Startup && self.rechecked.contains(entry)
+    }
+
+    fn update<T>(&self, change: impl FnOnce(&mut Result<Reached, String>) -> T) -> T {
         change(&mut self.reached.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -89,11 +151,16 @@ impl ReachProbe {
         binary: &Path,
         tracers: &Tracers,
     ) {
+        let phase = if *self.has_served.borrow() {
+            HitPhase::LaterProcess
+        } else {
+            HitPhase::Startup
+        };
         let remaining = self.update(|reached| match reached {
             Ok(reached) => {
                 let entries = self.entries.iter().copied();
                 entries
-                    .filter(|entry| self.wants_hit(reached, entry))
+                    .filter(|entry| self.wants_hit(reached, entry) || self.rechecks(entry, phase))
                     .collect()
             }
             Err(_) => Vec::new(),
@@ -101,7 +168,7 @@ impl ReachProbe {
         let armed = if remaining.is_empty() || binary != self.symbols.path() {
             Ok(())
         } else {
-            self.arm(&remaining, process, tracers).await
+            self.arm(&remaining, phase, process, tracers).await
         };
         let is_running = process.resume().is_ok() && process.is_running();
         if let (Err(error), true) = (armed, is_running) {
@@ -112,6 +179,7 @@ impl ReachProbe {
     async fn arm(
         self: &Arc<Self>,
         entries: &[u64],
+        phase: HitPhase,
         process: &Handle,
         tracers: &Tracers,
     ) -> anyhow::Result<()> {
@@ -123,20 +191,35 @@ impl ReachProbe {
             bias,
             batches: HashMap::new(),
             to_set: entries.to_vec(),
+            after_startup: Vec::new(),
         };
         breakpoints.renew().await?;
         let probe = self.clone();
-        tokio::spawn(async move { probe.collect(events, breakpoints).await });
+        tokio::spawn(async move { probe.collect(events, breakpoints, phase).await });
         Ok(())
     }
 
     /// Records breakpoint hits until the process exits.
-    async fn collect(&self, mut events: Receiver<Event>, mut breakpoints: Breakpoints) {
+    async fn collect(
+        &self,
+        mut events: Receiver<Event>,
+        mut breakpoints: Breakpoints,
+        mut phase: HitPhase,
+    ) {
+        let mut has_served = self.has_served.subscribe();
         let mut interval = tokio::time::interval(COUNT_INTERVAL);
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let event = tokio::select! {
+                // The hits that are queued when the cluster serves belong to the start-up.
+                biased;
                 event = events.recv() => event,
+                _ = has_served.wait_for(|has_served| *has_served).map(drop), if phase == HitPhase::Startup => {
+                    phase = HitPhase::Serving;
+                    breakpoints.to_set.append(&mut breakpoints.after_startup);
+                    interval.reset_immediately();
+                    continue;
+                }
                 _ = interval.tick() => {
                     // This fails only if the process has exited, and its last hits may still be queued.
                     let _ = breakpoints.renew().await;
@@ -152,9 +235,11 @@ impl ReachProbe {
                     let entry = address - breakpoints.bias;
                     self.update(|reached| {
                         if let Ok(reached) = reached {
-                            *reached.entry(entry).or_default() += 1;
+                            reached.add_hit(entry, phase);
                             if self.wants_hit(reached, &entry) {
                                 breakpoints.to_set.push(entry);
+                            } else if self.rechecks(&entry, phase) {
+                                breakpoints.after_startup.push(entry);
                             }
                         }
                     });
@@ -175,6 +260,8 @@ struct Breakpoints {
     /// The number of breakpoints in each batch that were not hit yet.
     batches: HashMap<ArmId, usize>,
     to_set: Vec<u64>,
+    /// The breakpoints to set once the cluster serves.
+    after_startup: Vec<u64>,
 }
 
 impl Breakpoints {
@@ -193,6 +280,9 @@ impl Breakpoints {
                 ..Arm::new("reach", point, Act::Report)
             };
             self.batches.insert(tracer.arm(arm).await?, batch.len());
+        }
+        if !self.after_startup.is_empty() {
+            return Ok(());
         }
         let empty = self.batches.extract_if(|_, remaining| *remaining == 0);
         for (arm, _) in empty.collect::<Vec<_>>() {

@@ -24,7 +24,7 @@ pub(crate) use self::deployed::fit_topology;
 pub use self::deployed::{running_cluster, running_cluster_with_budget};
 pub use self::fit::{SHRINK_LEFT_OUT, enable_assertions, fit_flags};
 pub(crate) use self::gates::{gate_flags, gate_name};
-pub use self::variations::variations;
+pub use self::variations::{new_gates, variations};
 use crate::cluster::{Program, Template, TemplateError, read_failpoints};
 
 pub const EMBEDDED: &str = "embedded";

@@ -12,8 +12,7 @@ use crate::cluster::has_ipv6_loopback;
 pub fn variations(subjects: &[&Subject]) -> Vec<Variation> {
     let mut all = variation::table().to_vec();
     let flag_sets = || subjects.iter().copied().filter_map(etcd_flags);
-    for (gate, default) in flag_sets().take(1).flat_map(FlagSet::feature_gates) {
-        let flipped = Variation::of_gate(&gate, !default);
+    for flipped in flag_sets().take(1).flat_map(flipped_gates) {
         if all.iter().all(|other| other.name != flipped.name) {
             all.push(flipped);
         }
@@ -25,6 +24,27 @@ pub fn variations(subjects: &[&Subject]) -> Vec<Variation> {
     flag_sets().for_each(|set| set.probe_together(&flags));
     all.retain(|variation| subjects.iter().all(|subject| supports(subject, variation)));
     all
+}
+
+/// The flags that flip the feature gates which `new` has and `base` lacks. Empty unless both are binaries of etcd.
+pub fn new_gates(new: &Subject, base: &Subject) -> Vec<String> {
+    let (Some(flags), Some(_)) = (etcd_flags(new), etcd_flags(base)) else {
+        return Vec::new();
+    };
+    let mut gates = flipped_gates(flags);
+    gates.retain(|gate| !supports(base, gate) && supports(new, gate));
+    gates.iter().flat_map(needed_flags).collect()
+}
+
+/// A variation for each feature gate of a binary. If the table has a row for a gate, that row has the gates that it needs.
+fn flipped_gates(flags: &FlagSet) -> Vec<Variation> {
+    let flip = |(gate, default): (String, bool)| {
+        let flipped = Variation::of_gate(&gate, !default);
+        let mut rows = variation::table().iter();
+        let row = rows.find(|row| row.name == flipped.name);
+        row.cloned().unwrap_or(flipped)
+    };
+    flags.feature_gates().into_iter().map(flip).collect()
 }
 
 fn etcd_flags(subject: &Subject) -> Option<&FlagSet> {

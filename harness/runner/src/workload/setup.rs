@@ -124,6 +124,7 @@ pub async fn wait_for_members(admin: &Admin) -> anyhow::Result<()> {
         for member in &members {
             in_time(member, start, wait_ready_despite_faults(admin, member)).await?;
         }
+        admin.cluster().end_startup();
         Ok(())
     };
     let first_exit = async {

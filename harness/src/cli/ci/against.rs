@@ -17,6 +17,7 @@ use runner::subject::{self, Subject};
 use runner::system::console::{causes, errln};
 use runner::system::signals;
 use runner::system::usage::usage;
+use scenarios::stores::flags::FEATURE_GATES;
 use scenarios::variation::Variation;
 use scenarios::workloads::is_workload;
 use scenarios::{Scenario, smoke};
@@ -69,11 +70,20 @@ pub(super) fn main(
         );
         optional.retain(|scenario| required.iter().all(|other| other.name != scenario.name));
     }
-    let [required, optional] = [required, optional].map(|scenarios| of_shard(scenarios, args));
+    // Every shard may need any scenario to reach the change.
+    let (required, of_other_shards) = split_by_shard(required, args);
+    optional.extend(of_other_shards);
     suite.stores = builds.iter().map(store_summary).collect();
     suite.stores[0].unknown = builds[0].unknown_parts();
-    // Only the time that is left after the required scenarios goes to variations.
-    let will_test = |part: &UnknownPart| part.kind == PartKind::Gate && args.time.is_some();
+    let flips = |flags: &[String], part: &UnknownPart| {
+        let gate = format!("{FEATURE_GATES}{}=", part.name);
+        flags.iter().any(|flag| flag.starts_with(&gate))
+    };
+    let new_gates = subject::new_gates(&builds[0], &builds[1]);
+    // A gate that the base has too is a variation, which gets only the time that is left after the required scenarios.
+    let will_test = |part: &UnknownPart| {
+        part.kind == PartKind::Gate && (args.time.is_some() || flips(&new_gates, part))
+    };
     for line in suite.stores[0].announce_unknown(will_test) {
         errln!("{}", printable(&line));
     }
@@ -115,7 +125,8 @@ pub(super) fn main(
     suite.problems = problems;
     for part in &mut suite.stores[0].unknown {
         let variation = Variation::of_gate(&part.name, true).name;
-        part.tested = comparison.coverage.variations.contains(&variation);
+        part.tested = comparison.coverage.variations.contains(&variation)
+            || flips(&comparison.coverage.new_gates, part);
     }
     suite.took_ms = millis(files.start.elapsed());
     let mut results = Results { suite, comparison };
@@ -173,13 +184,14 @@ fn read_sequence(file: &str) -> anyhow::Result<Sequence> {
     Ok(sequence)
 }
 
-/// The scenarios that `--shard` assigns to this machine.
-fn of_shard(mut scenarios: Vec<Scenario>, args: &Args) -> Vec<Scenario> {
+/// The scenarios that `--shard` assigns to this machine, and the others.
+fn split_by_shard(mut scenarios: Vec<Scenario>, args: &Args) -> (Vec<Scenario>, Vec<Scenario>) {
     scenarios
         .sort_by_cached_key(|scenario| (smoke::is_added(&scenario.name), scenario.name.clone()));
-    let numbered = scenarios.into_iter().enumerate();
-    let own = numbered.filter(|(index, _)| args.shard.is_none_or(|shard| shard.has(*index)));
-    own.map(|(_, scenario)| scenario).collect()
+    let mut is_own = (0..).map(|index| args.shard.is_none_or(|shard| shard.has(index)));
+    scenarios
+        .into_iter()
+        .partition(|_| is_own.next() == Some(true))
 }
 
 /// Shows progress. A violation is announced at once, so that its report can be read during the retests. Another is
@@ -198,7 +210,7 @@ fn progress_printer(out: &Path) -> impl FnMut(Progress<'_>) {
             && let Some((found, dir)) = progress
                 .differences
                 .iter()
-                .filter(|found| found.kind == DifferenceKind::Violation)
+                .filter(|found| found.kind == DifferenceKind::Violation && !found.new_only)
                 .find_map(|found| Some((found, found.failed_run()?)))
         {
             announced = Some(found.id.clone());

@@ -162,7 +162,7 @@ impl<'a> JobFiles<'a> {
         mut results: Results,
     ) -> anyhow::Result<Conclusion> {
         let coverage = &results.comparison.coverage;
-        let scenarios = coverage.scenarios.len() + coverage.searched.len();
+        let scenarios = coverage.tested_scenarios().len();
         let conclusion =
             Conclusion::new(results.exit_code(), Coverage::some(coverage.runs, "run(s)"))
                 .and(Coverage::any(scenarios, "scenario(s)"));

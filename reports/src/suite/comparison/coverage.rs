@@ -19,6 +19,22 @@ fn borrow_pairs(pairs: &[(String, String)]) -> impl Iterator<Item = (&str, &str)
 }
 
 impl Coverage {
+    /// The scenarios on which the new build was judged, with or without the base.
+    pub fn tested_scenarios(&self) -> BTreeSet<&String> {
+        let new_only = self.new_only.iter().map(|(name, _)| name);
+        let with_base = self.scenarios.iter().chain(&self.searched);
+        with_base.chain(new_only).collect()
+    }
+
+    /// What the new build ran alone, and why.
+    pub(super) fn describe_new_only(&self) -> Vec<String> {
+        let scenarios = self.new_only.iter();
+        scenarios
+            .map(|(name, why)| format!("{name}: {why}"))
+            .chain(self.new_gates.iter().cloned())
+            .collect()
+    }
+
     /// What the comparison did not check, one sentence each: whole scenarios, and parts of the others.
     pub(crate) fn omissions(&self) -> Vec<String> {
         self.skipped
@@ -35,8 +51,15 @@ impl Results {
         let coverage = &self.comparison.coverage;
         let mut parts = Vec::new();
         parts.extend(self.comparison.reach().share());
-        if let scenarios @ 1.. = coverage.scenarios.len() + coverage.searched.len() {
-            parts.push(count(scenarios, "scenario"));
+        if let scenarios @ 1.. = coverage.tested_scenarios().len() {
+            let alone = match coverage.new_only.len() {
+                0 => String::new(),
+                alone => format!(" ({alone} on new alone)"),
+            };
+            parts.push(count(scenarios, "scenario") + &alone);
+        }
+        if let gates @ 1.. = coverage.new_gates.len() {
+            parts.push(count(gates, "new gate"));
         }
         parts.push(count(coverage.runs as usize, "run"));
         let took = clock::about(self.suite.took_ms.saturating_mul(1_000_000));
@@ -75,6 +98,10 @@ impl Results {
             (
                 "Scenarios run on new alone, which had no new violation",
                 coverage.searched.len() as u64,
+            ),
+            (
+                "Scenarios that only new can run",
+                coverage.new_only.len() as u64,
             ),
             (
                 "Scenarios that reached no changed function",

@@ -76,6 +76,9 @@ pub struct Difference {
     /// The value observed on the new build. `base` is the value on the base build.
     pub new: String,
     pub base: String,
+    /// Whether the base build cannot run the scenario. `base` then has the reason. From results 1.6 on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub new_only: bool,
     pub scenario: String,
     pub seed: String,
     /// The variations that were applied to the scenario.
@@ -150,7 +153,8 @@ pub enum Effect {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Status {
-    /// The difference repeated often enough to pass the statistical test.
+    /// The difference repeated often enough to pass the statistical test, or is a violation in a scenario that only the
+    /// new build can run.
     Confirmed,
     /// The `--known` file accepts the difference, or the builds are of different minor releases. It was not retested.
     Accepted,
@@ -171,6 +175,17 @@ pub struct ChangedFunctions {
     /// Modified or added functions that had no breakpoint, so it is unknown whether a member executed them.
     pub not_watched: Vec<String>,
     pub removed: Vec<String>,
+    /// The store's own edited functions that no member executed, the largest first. From results 1.6 on.
+    pub never_ran: Vec<SizedFunction>,
+    /// Whether a member executed one of its edited functions other than as a part of every start. From results 1.6 on.
+    pub ran_beyond_startup: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SizedFunction {
+    pub name: String,
+    /// The size of its machine code.
+    pub bytes: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -191,6 +206,10 @@ pub struct Coverage {
     pub probed: Vec<String>,
     /// Scenarios with crash states or overlapping requests that ran only on the new build, since it had no new violation.
     pub searched: Vec<String>,
+    /// Scenarios that the new build ran alone, each with what the base lacks. From results 1.6 on.
+    pub new_only: Vec<(String, String)>,
+    /// The flags with which the new build ran alone, to flip the feature gates that the base lacks. From results 1.6 on.
+    pub new_gates: Vec<String>,
     /// The actions of the faults in the runs that executed changed code, and the crash states that those runs restarted.
     pub faults: Vec<String>,
     pub crash_states: u64,
@@ -298,6 +317,9 @@ impl Difference {
 
     /// How often the difference was seen.
     fn frequency(&self) -> String {
+        if self.new_only {
+            return format!("in {}, which only the new build can run", self.scenario);
+        }
         let pairs = count(self.pairs as usize, "pair");
         let (differing, scenario) = (self.pairs_differing, &self.scenario);
         let is_unconfirmed = self.status == Status::Unconfirmed;

@@ -42,6 +42,7 @@ pub fn html(results: &Results) -> String {
             dl.facts.note {
                 dt { "Covered" } dd { (results.covered()) }
                 @if !gaps.is_empty() { dt { "Not covered" } dd { (gaps.join("; ")) } }
+                @if let Some(never_ran) = comparison.functions.describe_never_ran() { dt { "Never ran" } dd { (never_ran) } }
             }
             @for finding in &outline.findings {
                 section.surprise {
@@ -58,6 +59,7 @@ pub fn html(results: &Results) -> String {
             section.surprise {
                 h2 { "Changed code" }
                 p { (comparison.reach_summary()) }
+                (list("Edited functions that never ran, the largest first", &comparison.functions.list_never_ran()))
                 (list("Lines not reached", &lines(false)))
                 (list("Lines reached", &lines(true)))
                 (list("How often each line ran, at least", &line_counts(&comparison.line_counts)))
@@ -70,6 +72,7 @@ pub fn html(results: &Results) -> String {
                 @for sentence in results.coverage_details() { p { (sentence) } }
                 (list("Where the time went", &time_uses(&comparison.time_uses)))
                 (list("Scenarios", &coverage.scenarios))
+                (list("Run on the new build alone, since the base cannot", &coverage.describe_new_only()))
                 (list("Variations", &coverage.variations))
                 (list("Reached no changed function", &coverage.probed))
                 (list("Had no violation, so the base build did not run", &coverage.searched))

@@ -49,12 +49,14 @@ pub fn junit(results: &Results) -> String {
     let others = outline.harmless.iter().chain(&outline.unconfirmed);
     let differences = Vec::from_iter(findings.chain(others.map(|other| (*other, &[][..]))));
     let has_finding = |name: &String| {
-        comparison
-            .differences
-            .iter()
-            .any(|found| found.is_finding() && found.scenario == *name)
+        comparison.differences.iter().any(|found| {
+            let is_inconclusive = found.new_only && found.status == Status::Unconfirmed;
+            (found.is_finding() || is_inconclusive) && found.scenario == *name
+        })
     };
-    let passed = Vec::from_iter(coverage.scenarios.iter().filter(|name| !has_finding(name)));
+    let new_only = coverage.new_only.iter().map(|(name, _)| name);
+    let judged = coverage.scenarios.iter().chain(new_only);
+    let passed: Vec<_> = judged.filter(|name| !has_finding(name)).collect();
     let is_skipped = |difference: &Difference| difference.status != Status::Confirmed;
     let count =
         |test: fn(&Difference) -> bool| differences.iter().filter(|(found, _)| test(found)).count();
@@ -133,6 +135,9 @@ fn coverage_section(results: &Results) -> String {
     let gaps = results.not_covered();
     if !gaps.is_empty() {
         let _ = writeln!(text, "**Not covered:** {}\n", escape(&gaps.join("; ")));
+    }
+    if let Some(never_ran) = comparison.functions.describe_never_ran() {
+        let _ = writeln!(text, "**Never ran:** {}\n", escape(&never_ran));
     }
     text += "<details><summary>Coverage and warnings</summary>\n\n";
     let _ = writeln!(text, "{}\n", escape(&comparison.reach_summary()));

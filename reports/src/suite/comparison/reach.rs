@@ -7,6 +7,9 @@ use checker::history::words::{and, count, printable};
 use super::{ChangedFunctions, ChangedLines, Comparison, short_name};
 use crate::grouped;
 
+/// The number of functions that a summary names.
+const NAMED_MAX: usize = 3;
+
 /// The numbers of changed lines, or of changed functions if the lines are unknown.
 pub(super) struct Reach {
     noun: &'static str,
@@ -164,6 +167,26 @@ impl ChangedLines {
 }
 
 impl ChangedFunctions {
+    /// Names the largest functions that never ran, and counts the others. `None` if all ran.
+    pub(super) fn describe_never_ran(&self) -> Option<String> {
+        let largest = self.never_ran.iter().take(NAMED_MAX);
+        let mut names: Vec<_> = largest
+            .map(|function| printable(short_name(&function.name)))
+            .collect();
+        if let others @ 1.. = self.never_ran.len() - names.len() {
+            names.push(count(others, "other function"));
+        }
+        (!names.is_empty()).then(|| and(&names))
+    }
+
+    /// A line for each function that never ran, the largest first.
+    pub(super) fn list_never_ran(&self) -> Vec<String> {
+        let functions = self.never_ran.iter();
+        functions
+            .map(|function| format!("{}: {} bytes", function.name, grouped(function.bytes)))
+            .collect()
+    }
+
     pub(super) fn sentence(&self) -> String {
         if let Some(why) = &self.unaimed {
             return format!("Changed functions are unknown: {why}.");

@@ -31,6 +31,10 @@ pub fn text(results: &Results, place: &str) -> String {
         log.list(&others);
         if outline.findings.is_empty() {
             add_first_warning(log, &results.comparison.coverage.warnings);
+            log.headline_row(
+                "Never ran",
+                &functions.describe_never_ran().unwrap_or_default(),
+            );
         }
         log.finish(&results.covered(), &results.not_covered(), place);
     })

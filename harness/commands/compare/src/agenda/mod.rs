@@ -1,6 +1,7 @@
 //! Chooses which trials (workloads with a seed) to run in search of differences.
 //!
-//! The *required* trials are the suite, the surveys and a few request sequences. All others come from the `sources`, among
+//! The *required* trials are the suite, the surveys, a few request sequences, the suite under new feature `gates`, and
+//! `detours` if nothing else reaches the change. All others come from the `sources`, among
 //! which one rule divides the time: the `listed` scenarios, and the `generated` trials, which `steering` aims at the change.
 //!
 //! The search draws on these workloads:
@@ -17,6 +18,8 @@
 //! records which writes the base build leaves unsynced at moments such as a rename or an acknowledgement. The new build
 //! is then restarted from the states that lose a write which only it leaves unsynced.
 
+mod detours;
+mod gates;
 mod generated;
 mod listed;
 mod steering;
@@ -34,6 +37,7 @@ use self::generated::Generator;
 use self::listed::Listed;
 use self::variations::Variations;
 use crate::Options;
+use crate::builds::{BASE, NEW};
 use crate::changes::{Changes, Exposure};
 use crate::sources::{Source, Sources, Treatment};
 use crate::trial::{Trial, Workload, planned_time};
@@ -56,6 +60,10 @@ pub(crate) struct Agenda<'a> {
     queue: VecDeque<Trial>,
     /// Their number at the start.
     required: usize,
+    /// The flags that flip the feature gates which only the new build has.
+    new_gates: Vec<String>,
+    /// `None` until the first is needed.
+    detours: Option<VecDeque<Trial>>,
     retries: BTreeMap<String, u32>,
     replaced_sequences: u32,
     sources: Sources,
@@ -74,7 +82,7 @@ impl<'a> Agenda<'a> {
         subjects: &'a [Subject; 2],
         changes: &Changes,
     ) -> Self {
-        // Scenarios that the user names run as they are written.
+        // Scenarios that the user names get no variations.
         let (surveys, variations) = if options.generates_requests {
             (
                 surveys(options),
@@ -94,6 +102,8 @@ impl<'a> Agenda<'a> {
             subjects,
             queue: VecDeque::new(),
             required: 0,
+            new_gates: runner::subject::new_gates(&subjects[NEW], &subjects[BASE]),
+            detours: None,
             retries: BTreeMap::new(),
             replaced_sequences: 0,
             sources: Sources::default(),
@@ -128,6 +138,7 @@ impl<'a> Agenda<'a> {
                 trial.is_strict = true;
                 self.queue.push_back(trial);
             }
+            self.queue.extend(self.flip_gates(scenario));
         }
         for round in 1..options.runs {
             for scenario in options.required {
@@ -176,9 +187,19 @@ impl<'a> Agenda<'a> {
         self.options.generates_requests && self.options.time.is_some()
     }
 
-    pub(crate) fn not_checked(&self) -> Option<(String, String)> {
-        let gap = format!("missing syncs ({})", self.strict_gap?);
-        Some(("crash states".to_owned(), gap))
+    /// `flipped` are the flags of the new gates under which a run was judged.
+    pub(crate) fn not_checked(&self, flipped: &[String]) -> Vec<(String, String)> {
+        let mut gaps = Vec::new();
+        if let Some(why) = self.strict_gap {
+            gaps.push(("crash states".to_owned(), format!("missing syncs ({why})")));
+        }
+        for flag in &self.new_gates {
+            if !flipped.contains(flag) {
+                let gap = format!("{flag} (no scenario ran with it)");
+                gaps.push(("new feature gates".to_owned(), gap));
+            }
+        }
+        gaps
     }
 
     fn require(&mut self, workload: Workload, seed: u64) {
@@ -190,7 +211,8 @@ impl<'a> Agenda<'a> {
     /// Runs a required scenario again with another seed, unless it has had all of its retries.
     pub(crate) fn retry(&mut self, trial: &Trial) {
         let retries = self.retries.entry(trial.name().to_owned()).or_default();
-        if trial.is_required && !trial.is_strict && *retries < RETRIES_MAX {
+        if trial.is_required && !trial.is_strict && trial.gates.is_empty() && *retries < RETRIES_MAX
+        {
             *retries += 1;
             self.require(trial.workload.clone(), trial.seed.wrapping_add(1));
         }
@@ -317,15 +339,19 @@ fn shard_seed(options: &Options<'_>) -> u64 {
     options.seed.wrapping_add(shard << 22)
 }
 
-/// The surveys that this shard runs.
-fn surveys<'a>(options: &Options<'_>) -> Vec<&'a Scenario> {
+fn all_surveys() -> &'static [Scenario] {
     static ALL: LazyLock<Vec<Scenario>> = LazyLock::new(|| {
         scenarios::SURVEYS
             .iter()
             .flat_map(|name| scenarios::find(name))
             .collect()
     });
-    let own = ALL
+    &ALL
+}
+
+/// The surveys that this shard runs.
+fn surveys<'a>(options: &Options<'_>) -> Vec<&'a Scenario> {
+    let own = all_surveys()
         .iter()
         .enumerate()
         .filter(|(index, _)| options.shard.is_none_or(|shard| shard.has(*index)));

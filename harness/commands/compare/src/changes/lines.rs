@@ -185,6 +185,14 @@ impl LineChanges {
         self.lines.values().flat_map(|line| &line.blocks)
     }
 
+    /// Each block, with the function whose source has its line.
+    pub(super) fn blocks_by_function(&self) -> impl Iterator<Item = (&str, &Breakpoint)> {
+        self.lines.values().flat_map(|line| {
+            let blocks = line.blocks.iter();
+            blocks.map(|block| (line.function.as_str(), block))
+        })
+    }
+
     pub(super) fn breakpoints(&self, hits: &Hits) -> BTreeSet<Breakpoint> {
         let mut breakpoints = self.guards_of_unreached(hits);
         breakpoints.extend(self.blocks());

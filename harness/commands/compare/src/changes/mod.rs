@@ -10,6 +10,7 @@
 //! in `comparison.time_uses`.
 
 mod delays;
+mod edited;
 mod error_paths;
 mod exposure;
 mod files;
@@ -24,10 +25,12 @@ use std::sync::Arc;
 use failpoints::symbol::{Function, FunctionChanges, Symbols, is_standard};
 use reports::suite::comparison::record::LineCount;
 use reports::suite::comparison::{ChangedFunctions, ChangedLines};
+use runner::cluster::Reached;
 use runner::subject::Subject;
 use scenarios::plan::StoreKind;
 
 pub(crate) use self::delays::DelayAim;
+use self::edited::EditedFunctions;
 pub(crate) use self::error_paths::ErrorFault;
 pub(crate) use self::exposure::Exposure;
 use self::hits::{Breakpoint, Hits};
@@ -55,6 +58,7 @@ pub(crate) struct Changes {
     /// The functions that get breakpoints, by entry address.
     watched: BTreeMap<Breakpoint, String>,
     lines: LineChanges,
+    edited: EditedFunctions,
     hits: Hits,
     /// The start of every line of the changed functions in the new build.
     body: BTreeSet<u64>,
@@ -98,8 +102,14 @@ impl Changes {
             StoreKind::Embedded => Err("the embedded store is not a Go program".to_owned()),
             _ => Symbols::open(&build.program.binary).map_err(|error| error.to_string()),
         };
+        // Another store's own modules are unknown, so all count.
+        let own_prefix = if builds[NEW].pin.kind == StoreKind::Etcd {
+            ETCD_MODULES
+        } else {
+            ""
+        };
         match builds.each_ref().map(open) {
-            [Ok(new), Ok(base)] => Self::between_binaries([new, base]),
+            [Ok(new), Ok(base)] => Self::between_binaries([new, base], own_prefix),
             [Err(why), _] | [_, Err(why)] => Self {
                 unaimed: Some(why),
                 ..Self::default()
@@ -107,12 +117,15 @@ impl Changes {
         }
     }
 
-    fn between_binaries(binaries: [Symbols; 2]) -> Self {
+    /// The names of the store's own functions start with `own_prefix`.
+    fn between_binaries(binaries: [Symbols; 2], own_prefix: &str) -> Self {
         let symbols = binaries.each_ref();
         let names = symbols[NEW].changes_since(symbols[BASE]);
         let functions = symbols.map(|symbols| watched_functions(symbols, &names));
+        let lines = LineChanges::between(symbols, &functions, &names).unwrap_or_default();
         let mut changes = Self {
-            lines: LineChanges::between(symbols, &functions, &names).unwrap_or_default(),
+            edited: EditedFunctions::among(&functions[NEW], own_prefix, &lines, symbols),
+            lines,
             names,
             ..Self::default()
         };
@@ -212,20 +225,30 @@ impl Changes {
         (self.unaimed.is_none() && !addresses.is_empty()).then_some((symbols, addresses))
     }
 
+    /// The addresses of a build whose breakpoints are set again after the start-up.
+    pub(crate) fn addresses_to_recheck(&self, build: usize) -> BTreeSet<u64> {
+        if build == NEW {
+            self.edited.addresses_to_recheck()
+        } else {
+            BTreeSet::new()
+        }
+    }
+
     /// Records which breakpoints a run hit. If tracing fails before any was hit, it is turned off.
     pub(crate) fn record(
         &mut self,
         workload: &str,
         build: usize,
-        reached: &Result<BTreeMap<u64, u64>, String>,
+        reached: &Result<Reached, String>,
     ) {
         match reached {
-            Ok(counts) => {
+            Ok(reached) => {
                 self.traced.insert(workload.to_owned());
                 if build == NEW {
-                    self.learn_opposing(counts);
+                    self.learn_opposing(&reached.counts);
+                    self.edited.record(reached);
                 }
-                for (address, count) in counts {
+                for (address, count) in &reached.counts {
                     let breakpoint = (build, *address);
                     self.hits.insert(breakpoint, workload, *count);
                     if let (NEW, Some(name)) = (build, self.watched.get(&breakpoint)) {
@@ -275,6 +298,11 @@ impl Changes {
         workloads.is_some_and(|workloads| workloads.contains(workload))
     }
 
+    /// Whether a workload has run with breakpoints.
+    pub(crate) fn has_traced(&self, workload: &str) -> bool {
+        self.traced.contains(workload)
+    }
+
     /// Whether a workload is known to have executed no changed function so far.
     pub(crate) fn is_missed_by(&self, workload: &str) -> bool {
         let mut reaching = self.reached_by.values();
@@ -307,8 +335,12 @@ impl Changes {
         let mut report = ChangedFunctions {
             unaimed: self.unaimed.clone(),
             removed: self.names.removed.iter().cloned().collect(),
+            ran_beyond_startup: self.edited.ran_beyond_startup,
             ..ChangedFunctions::default()
         };
+        if self.unaimed.is_none() {
+            report.never_ran = self.edited.never_ran();
+        }
         let mut names = Vec::from_iter(self.names.modified.union(&self.names.added));
         names.sort_by_key(|name| !name.starts_with(ETCD_MODULES));
         for name in names {

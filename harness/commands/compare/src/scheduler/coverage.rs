@@ -24,7 +24,7 @@ pub(super) struct Gaps {
 }
 
 impl Gaps {
-    fn add(&mut self, scenario: &str, gaps: Vec<String>) {
+    pub(super) fn add(&mut self, scenario: &str, gaps: Vec<String>) {
         let known = self.by_scenario.get(scenario);
         if known.is_none_or(|known| gaps.len() < known.len()) {
             self.by_scenario.insert(scenario.to_owned(), gaps);

@@ -10,6 +10,7 @@
 
 mod clock;
 mod coverage;
+mod new_only;
 mod pairs;
 mod record;
 mod retests;
@@ -34,6 +35,7 @@ use crate::agenda::Agenda;
 use crate::builds::{BASE, Builds, NEW};
 use crate::changes::Changes;
 use crate::comparable::is_comparable;
+use crate::conclusion::untested_function;
 use crate::evidence::{ErrorBudget, FALSE_ALARM_RATE};
 use crate::harm::{self, Severity};
 use crate::id::DifferenceId;
@@ -225,7 +227,18 @@ impl<'a> Scheduler<'a> {
             }
             _ => None,
         };
-        trial.or_else(|| self.agenda.next_required())
+        trial
+            .or_else(|| self.agenda.next_required())
+            .or_else(|| self.next_detour())
+    }
+
+    /// A further scenario, if all others have finished without testing the change.
+    fn next_detour(&mut self) -> Option<Trial> {
+        if !self.pairs.is_empty() || self.worst_regression().is_some() || self.is_pass_ruled_out() {
+            return None;
+        }
+        untested_function(&self.changes.report(), self.options.accepted)?;
+        self.agenda.next_detour(&self.changes)
     }
 
     /// Starts to investigate the differences in a pair of runs that are neither accepted nor already being tested.
@@ -564,16 +577,20 @@ impl<'a> Scheduler<'a> {
         let differences: Vec<_> = self.reported().cloned().collect();
         let mut coverage = self.coverage;
         coverage.not_checked = self.gaps.into_notes(self.noise.count_unstable());
-        coverage.not_checked.extend(self.agenda.not_checked());
+        coverage
+            .not_checked
+            .extend(self.agenda.not_checked(&coverage.new_gates));
         let (compared, sequences) = (coverage.scenarios.clone(), coverage.sequences);
         let is_compared = |name: &String| {
             compared.contains(name) || name == crate::trial::REQUESTS && sequences > 0
         };
         coverage.probed.retain(|name| !is_compared(name));
         coverage.searched.retain(|name| !is_compared(name));
+        coverage.new_only.retain(|(name, _)| !is_compared(name));
+        let tested: Vec<_> = coverage.tested_scenarios().into_iter().cloned().collect();
         coverage
             .skipped
-            .retain(|(name, _)| !is_compared(name) && !coverage.searched.contains(name));
+            .retain(|(name, _)| !is_compared(name) && !tested.contains(name));
         coverage.scenarios.sort();
         coverage
             .incomplete

@@ -5,7 +5,7 @@
 //! measurements are then listed as not covered. Measurements are compared only in runs without added faults, delayed
 //! threads or crash states.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use failpoints::symbol::Symbols;
 use reports::suite::comparison::record::{Resolution, RunPurpose};
 use runner::system::deadline::Deadline;
 
+use super::new_only::fail_if_inconclusive;
 use super::{RETESTS, Scheduler};
 use crate::builds::{BASE, NEW};
 use crate::execution::Aim;
@@ -37,6 +38,8 @@ pub(crate) struct Job {
     pub(crate) breakpoints: Option<(Arc<Symbols>, Vec<u64>)>,
     /// The addresses among them whose hits are counted, each with a limit.
     pub(crate) counted: BTreeMap<u64, u64>,
+    /// The addresses among them that are watched again after the start-up.
+    pub(crate) rechecked: BTreeSet<u64>,
     pub(crate) aim: Aim,
     pub(crate) deadline: Deadline,
 }
@@ -54,6 +57,8 @@ enum Purpose {
     /// The base build runs because a rehearsal had another violation.
     FollowRehearsal,
     Retest(u64, Retest),
+    /// The new build repeats a plan that the base cannot run.
+    Recheck,
 }
 
 impl Purpose {
@@ -65,7 +70,7 @@ impl Purpose {
         match self {
             _ if job.aim.is_kept_state() => RunPurpose::KeptState,
             Self::Rehearse(..) | Self::FollowRehearsal => RunPurpose::Rehearsal,
-            Self::Retest(..) => RunPurpose::Retest,
+            Self::Retest(..) | Self::Recheck => RunPurpose::Retest,
             Self::Compare | Self::Probe | Self::LearnSyncs if job.trial.is_required => {
                 RunPurpose::Suite
             }
@@ -167,6 +172,11 @@ impl Scheduler<'_> {
         Some(())
     }
 
+    pub(super) fn start_recheck(&mut self, trial: Arc<Trial>) {
+        self.coverage.retests += 1;
+        self.start(trial, Purpose::Recheck, &[NEW], &Aim::Everything);
+    }
+
     fn random_order(&mut self) -> [usize; 2] {
         [[NEW, BASE], [BASE, NEW]][self.order.below(2) as usize]
     }
@@ -223,6 +233,7 @@ impl Scheduler<'_> {
             trial,
             breakpoints,
             counted,
+            rechecked: self.changes.addresses_to_recheck(build),
             aim,
             deadline,
         });
@@ -230,6 +241,13 @@ impl Scheduler<'_> {
 
     /// Records a finished run.
     pub(crate) fn record(&mut self, job: Job, mut run: Observation) -> anyhow::Result<()> {
+        if job.trial.is_new_only() {
+            // The base's job was queued before that was known, and has run nothing.
+            if job.build == BASE {
+                return Ok(());
+            }
+            fail_if_inconclusive(&job.trial, &mut run);
+        }
         let pending = self
             .pairs
             .remove(&job.pair)
@@ -240,7 +258,7 @@ impl Scheduler<'_> {
                 .insert(suspect.id.clone(), suspect.signal.clone());
         }
         run.excuse_crash_effects(|id, signal| {
-            self.base_violations.is_listed(signal)
+            self.has_listed_cause(&job.trial, signal)
                 || self.reason_to_accept(&job.trial, id).is_some()
         });
         let violations: Vec<_> = run.violations().map(ToString::to_string).collect();
@@ -263,8 +281,10 @@ impl Scheduler<'_> {
         }
         let purpose = &pending.purpose;
         let record = self.describe_run(&job, purpose.of_run(&job), purpose.window(), &run);
-        let is_whole_plan =
-            job.trial.is_required && !record.is_variant && record.aimed_at.is_none();
+        let is_whole_plan = job.trial.is_required
+            && job.trial.gates.is_empty()
+            && !record.is_variant
+            && record.aimed_at.is_none();
         if job.build == NEW && is_whole_plan && run.is_whole() && run.skipped_expectations == 0 {
             self.completed.insert(record.scenario.clone());
         }
@@ -314,6 +334,9 @@ impl Scheduler<'_> {
         mut run: Observation,
     ) -> anyhow::Result<()> {
         let trial = pending.trial.clone();
+        if trial.is_new_only() {
+            return self.settle_new_only(trial, run);
+        }
         let next_purpose = match &pending.purpose {
             Purpose::LearnSyncs if run.status == RunStatus::OutOfTime => return Ok(()),
             Purpose::LearnSyncs => {
@@ -409,7 +432,8 @@ impl Scheduler<'_> {
             }
             return is_enough;
         }
-        let reached_nothing = matches!(&run.reached, Some(Ok(entries)) if entries.is_empty());
+        let reached_nothing =
+            matches!(&run.reached, Some(Ok(reached)) if reached.counts.is_empty());
         if reached_nothing && trial.sequence().is_none() {
             self.coverage.probed.push(trial.name().to_owned());
         }

@@ -50,6 +50,11 @@ impl Scheduler<'_> {
         }
     }
 
+    /// Whether a known bug excuses a violation: one of the base build or, without a run of the base, one of the new build.
+    pub(super) fn has_listed_cause(&self, trial: &Trial, signal: &Signal) -> bool {
+        self.base_violations.is_listed(signal) || trial.is_new_only() && signal.known_bug.is_some()
+    }
+
     fn describe_failure(
         &self,
         trial: &Trial,
@@ -64,7 +69,7 @@ impl Scheduler<'_> {
             id: id.to_string(),
             violation,
             is_timed: signal.is_timeout,
-            has_listed_cause: self.base_violations.is_listed(signal),
+            has_listed_cause: self.has_listed_cause(trial, signal),
             is_accepted: self.reason_to_accept(trial, id).is_some(),
         }
     }

@@ -8,9 +8,9 @@ use reports::suite::comparison::{DifferenceKind, Effect, Status};
 
 use super::{RETESTS, SUITE_LAG_MAX, Scheduler};
 use crate::builds::BASE;
+use crate::evidence::RECHECKS;
 use crate::harm::Severity;
 use crate::investigation::{Investigation, Standing};
-use crate::ledger::RECHECKS;
 use crate::suspect::Suspect;
 
 /// At most one run in this many retests a difference that is probably noise.

@@ -124,6 +124,23 @@ pub(super) fn run_flipped(
     run(ready)
 }
 
+impl Cell<'_> {
+    /// The flags among these, each for one gate, that can be added to the cell's plan. Empty if it cannot run.
+    pub fn applicable_gate_flags(&self, flags: &[String]) -> Vec<String> {
+        let flips: Vec<_> = flags
+            .iter()
+            .filter_map(|flag| flag.strip_prefix(flags::FEATURE_GATES))
+            .map(str::to_owned)
+            .collect();
+        match self.prepare() {
+            Ok(ready) if ready.missing.is_empty() => {
+                gate_flags(&applicable(self, &ready.plan, &flips)).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+}
+
 fn with_flips<'a>(cell: &Cell<'a>, flips: &[String]) -> Cell<'a> {
     let mut cell = cell.clone();
     cell.overrides.etcd_args.extend(gate_flags(flips));

@@ -1,6 +1,7 @@
 //! Tests whole comparisons on simulated runs.
 
 mod failures;
+mod new_code;
 
 use std::path::Path;
 use std::time::Duration;
@@ -21,6 +22,12 @@ use crate::observation::{RunStatus, Signal};
 /// Simulates comparisons in which each run takes one second.
 struct Simulation {
     scenarios: Vec<Scenario>,
+    /// The scenarios of other shards.
+    optional: Vec<Scenario>,
+    /// The edited functions, each with its entry.
+    edits: Vec<(&'static str, u64)>,
+    /// The flag of a feature gate that only the new build has.
+    new_gate: Option<&'static str>,
     subjects: [Subject; 2],
     strict: bool,
     accepted: AcceptedDifferences,
@@ -61,6 +68,9 @@ impl Simulation {
         };
         Self {
             scenarios: Vec::from_iter((1..=4).map(scenario)),
+            optional: Vec::new(),
+            edits: Vec::new(),
+            new_gate: None,
             subjects: [subject.clone(), subject],
             strict: false,
             accepted: AcceptedDifferences::parse("known.toml", known).unwrap(),
@@ -101,7 +111,7 @@ impl Simulation {
         Options {
             required: &self.scenarios,
             runs: 1,
-            optional: &[],
+            optional: &self.optional,
             sequences: &[],
             generates_requests: false,
             start: Instant::now(),
@@ -121,11 +131,15 @@ impl Simulation {
         let options = self.options();
         let builds = Builds {
             subjects: self.subjects.clone(),
+            new_alone: self.subjects[NEW].clone(),
             bug: None,
             out: options.out,
             changed_functions: None,
         };
-        let mut scheduler = Scheduler::new(&options, &builds, Changes::default());
+        let mut scheduler = Scheduler::new(&options, &builds, Changes::of_edits(&self.edits));
+        if let Some(gate) = self.new_gate {
+            scheduler.agenda.require_gate(gate);
+        }
         let mut now = options.start;
         let mut order = Stream::new(self.seed, "finishes");
         let mut running = Vec::new();
