@@ -461,6 +461,8 @@ fn changed_behaviour_is_named_once_and_fails_only_a_strict_suite() {
     for summary in [text(&suite, "runs"), html(&suite), github::summary(&suite)] {
         assert_eq!(summary.matches("the odd size").count(), 1, "{summary}");
     }
+    suite.exit = suite.exit_code(true).code();
+    assert!(text(&suite, "runs").starts_with("✕ Changed behaviour in 3 runs"));
 }
 
 #[test]

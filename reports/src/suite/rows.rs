@@ -88,6 +88,7 @@ pub(crate) fn headline(suite: &Suite) -> (char, String, String) {
         (Exit::NothingRan, _) => ("Incomplete".into(), "after"),
         (Exit::Inconclusive, _) => ("Inconclusive".into(), "after"),
         (Exit::Usage | Exit::Violated, _) if suite.ended.is_some() => ("Stopped".into(), "after"),
+        (Exit::Violated, _) if !suite.changes().is_empty() => ("Changed behaviour".into(), "in"),
         _ => ("gauntlet failed".into(), "after"),
     };
     let mark = if exit == Exit::Holds { '✓' } else { '✕' };
