@@ -13,6 +13,7 @@ use scenarios::plan::{Act, Action};
 use super::clients::{ClientHold, NothingToActOn};
 use super::events::EventTimeout;
 use super::ineffective::NoEffect;
+use super::inspect::has_exited;
 use super::overlap::RunningStep;
 use super::{FaultReceipt, Nemesis};
 use crate::cluster::ShutdownHang;
@@ -161,7 +162,10 @@ impl Nemesis {
             _ => return false,
         };
         for member in &members {
-            if cluster.is_running(member).await || !cluster.may_exit(member).await {
+            // A killed member closes its port before it exits.
+            if !cluster.may_exit(member).await
+                || !has_exited(cluster.watch_exit(member).await).await
+            {
                 return false;
             }
         }

@@ -56,7 +56,7 @@ impl Nemesis {
 }
 
 /// Whether the member was down already, or exits soon.
-async fn has_exited(process: Option<ExitWatch>) -> bool {
+pub(super) async fn has_exited(process: Option<ExitWatch>) -> bool {
     match process {
         Some(process) => process.has_exited().await,
         None => true,
