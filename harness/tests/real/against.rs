@@ -244,10 +244,10 @@ fn a_function_or_gate_that_the_base_lacks_runs_on_the_new_build_alone() {
 
     let expect = "[[step]]\ndo = 'expect'\ntarget = 'm1'\nlog = 'never logged'\nwithin = '1 s'\n";
     fs::write(dir.join("held.toml"), text(&dir.join("held.toml")) + expect).unwrap();
-    let (code, results) = compare(
-        &gauntlet,
-        "held.toml --store etcd@3.7.4 --against etcd@3.5.16",
-    );
+    // A build that is passed as a path would run the scenario, and report the function as stale.
+    let base = String::from_utf8(gauntlet.call(&["etcd", "path", "3.5.16"]).stdout).unwrap();
+    let line = format!("held.toml --store etcd@3.7.4 --against '{}'", base.trim());
+    let (code, results) = compare(&gauntlet, &line);
     let difference = &results["comparison"]["differences"][0];
     assert_eq!(
         (code, &difference["new_only"]),

@@ -78,6 +78,11 @@ impl Builds<'_> {
         };
         let mut new = prepare(NEW)?;
         let mut base = prepare(BASE)?;
+        // The base would run without the fault, and so differ in what the fault causes.
+        let absent_in_new = new.absent_locations();
+        for (fault, why) in base.absent_locations() {
+            anyhow::ensure!(absent_in_new.contains_key(fault), why);
+        }
         // A plan's traffic avoids the known bugs of its release. Those that only the new build has must not be avoided.
         new.plan.traffic = base.plan.traffic.clone();
         if left_out_shrink([&new, &base]).is_some() {

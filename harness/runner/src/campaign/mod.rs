@@ -39,7 +39,7 @@ use crate::campaign::exit_code::{exit_of, store_error};
 use crate::campaign::planting::plant;
 use crate::cluster::environment::Topology;
 use crate::cluster::launcher::launcher;
-use crate::cluster::{Program, Unfit, check_faults};
+use crate::cluster::{Program, Unfit, absent_location, check_faults};
 use crate::run::progress::Progress;
 use crate::run::{
     Interrupted, RunOptions, RunSummary, capabilities, footprint, run as run_plan,
@@ -331,6 +331,22 @@ impl PreparedRun {
                 allows_stale: false,
             },
         })
+    }
+
+    /// The faults, by name, whose function or failpoint the build lacks, each with a sentence that says so. A kill at a
+    /// stage does not count, since it has a fallback.
+    pub fn absent_locations(&self) -> BTreeMap<&str, String> {
+        let binary = &self.options.program.binary;
+        let steps = self.plan.steps.iter();
+        steps
+            .filter_map(|step| match &step.action {
+                Action::Arm(arm) if arm.kill_stage().is_none() => {
+                    let absent = absent_location(arm, &self.plan.store, binary)?;
+                    Some((arm.fault.as_str(), absent.to_string()))
+                }
+                _ => None,
+            })
+            .collect()
     }
 
     /// Runs the plan. A harness failure is returned as an outcome; an interruption by a signal is returned as an error.
