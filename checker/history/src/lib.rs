@@ -147,7 +147,8 @@ pub const SCHEMA_MAJOR: u32 = 1;
 ///   states. A crash's lines are separated from the log lines that interrupted them. `exhausted` has the `pid` 0 if
 ///   another store responded at a member's address. The effects `timed_out_revocations` and `left_out`. A process that was
 ///   killed during a crash has `last_lines`.
-/// * 1.18: a header's `leader_id`, `coverage.changed`, `facts.observed_rule`, and the story's `changed`.
+/// * 1.18: a header's `leader_id`, `coverage.changed`, `facts.observed_rule`, the effect `stale_anchor`, and the story's
+///   `changed` and `stale`.
 ///
 /// `plan.toml` has its own version. It has rounds from 1.5, `under_test` and `limits` from 1.7, `more_rounds` from 1.8,
 /// and crash states from 1.9. From 1.10 it has the event `writes`, `delay_threads`, `restore_options`,
@@ -158,7 +159,8 @@ pub const SCHEMA_MAJOR: u32 = 1;
 ///
 /// `results.json` has its own version too. It has `scope` and `comparison` from 1.1, `lines` and `related` from 1.2,
 /// `not_checked`, `allowance` and `by_design` from 1.3, and `strict_searches` from 1.4. From 1.5, a comparison has
-/// `runs`, `failures`, `time_uses` and `line_counts`. From 1.6, a run has `changed`.
+/// `runs`, `failures`, `time_uses` and `line_counts`. From 1.6, a run has `changed`, `stale` and `gates`, and a store has
+/// `etcd_args` and `unknown`.
 pub const SCHEMA_MINOR: u32 = 18;
 
 pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {

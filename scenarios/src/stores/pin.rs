@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use checker::run::ApiArea;
 use serde::{Deserialize, Serialize};
 
+use crate::bugs::is_newer_than_known;
+
 /// The exact binary that a plan runs on: its name, version and hash.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct StorePin {
@@ -61,11 +63,11 @@ impl StorePin {
 
     /// Whether the store is an etcd whose internals may differ from those of the releases that gauntlet knows.
     pub fn is_unknown_build(&self) -> bool {
-        let is_known = self.version.parse().is_ok_and(|version: semver::Version| {
-            let mut newest = crate::bugs::NEWEST.iter();
-            newest.any(|newest| newest.minor == version.minor && version <= *newest)
-        });
-        self.kind == StoreKind::Etcd && (self.is_own_build() || !is_known)
+        let is_newer = self
+            .version
+            .parse()
+            .is_ok_and(|version| is_newer_than_known(&version));
+        self.kind == StoreKind::Etcd && (self.is_own_build() || is_newer)
     }
 
     /// The areas of the API in which the store must respond exactly as etcd does.

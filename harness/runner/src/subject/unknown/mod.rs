@@ -6,8 +6,7 @@ mod descriptors;
 use prost::Message as _;
 use prost_reflect::prost_types::FileDescriptorSet;
 use reports::suite::{PartKind, UnknownPart};
-use scenarios::bugs::NEWEST;
-use scenarios::plan::{STAGES, StoreKind};
+use scenarios::plan::STAGES;
 
 use super::Subject;
 use crate::cluster::failpoints_of;
@@ -39,7 +38,7 @@ const OTHER_FAILPOINTS: [&str; 20] = [
 impl Subject {
     /// What this build has that gauntlet does not know, all as untested. A part that cannot be read is omitted.
     pub fn unknown_parts(&self) -> Vec<UnknownPart> {
-        if self.pin.kind != StoreKind::Etcd || self.is_known_release() {
+        if !self.pin.is_unknown_build() {
             return Vec::new();
         }
         let gates = self.unknown_gates();
@@ -59,16 +58,6 @@ impl Subject {
             }
         }
         parts
-    }
-
-    fn is_known_release(&self) -> bool {
-        let Some(release) = self.pin.release().filter(|_| !self.pin.is_own_build()) else {
-            return false;
-        };
-        NEWEST.iter().any(|newest| {
-            (newest.major, newest.minor) == (release.major, release.minor)
-                && release.patch <= newest.patch
-        })
     }
 }
 
