@@ -75,6 +75,9 @@ const MACHINE_PROBLEM: &str = "machine_problem";
 /// The key in [`Judgement::options`] under which the members that known bugs have damaged are described.
 const DAMAGED_MEMBERS: &str = "damaged_members";
 
+/// The start of the key in [`Judgement::options`] under which the reason for a stale anchor is recorded. The anchor follows.
+const STALE: &str = "stale.";
+
 /// The key in [`Judgement::options`] under which the first recorded defect is described.
 const FIRST_DEFECT: &str = "first_defect";
 
@@ -93,6 +96,12 @@ pub fn first_defect(judgement: &Judgement) -> Option<&str> {
 #[doc(hidden)]
 pub fn damaged_members(judgement: &Judgement) -> Option<&str> {
     listed_option(judgement, DAMAGED_MEMBERS)
+}
+
+/// The stale anchors that the run went on without, each with the reason.
+pub fn stale_anchors(judgement: &Judgement) -> impl Iterator<Item = (&str, &str)> {
+    let options = judgement.options.iter();
+    options.filter_map(|(name, why)| Some((name.strip_prefix(STALE)?, why.as_str())))
 }
 
 fn listed_option<'j>(judgement: &'j Judgement, key: &str) -> Option<&'j str> {
@@ -271,6 +280,9 @@ fn judge_reports(
 
     let mut reports = reports.to_vec();
     let mut listed = listed_options(run, options);
+    for (anchor, why) in run.stale_anchors() {
+        listed.push((format!("{STALE}{anchor}"), why.to_owned()));
+    }
     let mut damaged = Names::new();
     if rulings.has_damaged_member {
         damaged = rest.damaged_by_bugs();

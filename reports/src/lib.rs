@@ -74,7 +74,7 @@ pub use long_run::{SealedSegments, summarize_segment};
 pub use member_files::{
     LogEntry, LogEvent, LogLevel, MemberFiles, RaftEntry, StackFrame, StackGroup,
 };
-pub use not_checked::not_checked;
+pub use not_checked::{not_checked, stale_anchors};
 pub use page::{PAGE_BYTES_MAX, html, html_with, html_with_segments};
 #[doc(hidden)]
 pub use story::focus;

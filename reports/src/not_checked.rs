@@ -1,6 +1,6 @@
 //! Says what a verdict does not cover. The summaries of runs, suites and comparisons all take their notes from here.
 
-use checker::history::words::count;
+use checker::history::words::{count, printable};
 use checker::verdict::{CheckReport, Exit, Guarantee, Judgement, Verdict};
 
 /// What a run with a conclusive verdict did not check, each with the reason: `2 limits (only for other releases or
@@ -34,6 +34,14 @@ pub fn not_checked(judgement: &Judgement) -> Vec<String> {
         );
     }
     notes
+}
+
+/// The stale anchors that a run went on without, each as `what (why)`.
+pub fn stale_anchors(judgement: &Judgement) -> Vec<String> {
+    let anchors = checker::judge::stale_anchors(judgement);
+    anchors
+        .map(|(anchor, why)| printable(&format!("{anchor} ({why})")))
+        .collect()
 }
 
 /// `None` if the check found only possible effects of a violation that fails the run anyway.

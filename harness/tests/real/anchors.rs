@@ -101,6 +101,18 @@ fn a_job_passes_and_names_each_kind_of_absent_anchor() {
         "{printed}"
     );
 
+    let accept = "[[accept]]\ndifference = 'unreached:*'\nreason = 'Only names differ'\n";
+    std::fs::write(gauntlet.out.path().join("known.toml"), accept).unwrap();
+    let (code, printed) = job(
+        &gauntlet,
+        &["apply-crash", "--against=etcd@3.7.5", "--known=known.toml"],
+    );
+    assert_eq!(code, 0, "{printed}");
+    assert!(
+        printed.contains("Stale (*applierV3backend).Put"),
+        "{printed}"
+    );
+
     let (code, sentence) = run(&gauntlet, "apply-crash", "./etcd");
     assert_eq!(code, 2);
     assert!(

@@ -71,13 +71,6 @@ fn missed_optional_faults<'a>(report: &Report<'a>) -> BTreeSet<&'a str> {
     &armed - &hit
 }
 
-pub(super) fn stale_anchors(report: &Report<'_>) -> Vec<String> {
-    let anchors = report.run.stale_anchors().into_iter();
-    anchors
-        .map(|(anchor, why)| printable(&format!("{anchor} ({why})")))
-        .collect()
-}
-
 /// The gaps that only the records show.
 pub(super) fn of_records(report: &Report<'_>) -> Vec<String> {
     let run = report.run;

@@ -187,7 +187,6 @@ impl Story {
             requests: report.run.traffic().len() as u64,
             faults: crate::faults::count_landed_since(&recorded.faults, recorded.start),
             took: recorded.end,
-            stale: gaps::stale_anchors(report),
             ..Self::by_verdict(&plan, judgement)
         };
         story.guarantees.changed_release = plan
@@ -247,6 +246,7 @@ impl Story {
             guarantees: Guarantees::of(judgement),
             not_checked: crate::not_checked(judgement),
             not_covered: gaps::of_plan(plan, judgement),
+            stale: crate::stale_anchors(judgement),
             allowed_exits: about::allowed_exits(judgement),
             changed: judgement.changes().cloned().collect(),
             ..Self::default()

@@ -102,6 +102,15 @@ impl Problem {
         Self::new(Exit::Inconclusive, "interrupted", &message)
     }
 
+    /// Why a strict job with this many stale anchors does not pass. `None` if there are none.
+    pub fn of_stale_anchors(anchors: usize) -> Option<Self> {
+        let message = format!(
+            "--strict is set, and the build has {}",
+            count(anchors, "stale anchor")
+        );
+        (anchors > 0).then(|| Self::new(Exit::Inconclusive, "stale anchors", &message))
+    }
+
     pub fn new(exit: Exit, title: &str, message: &str) -> Self {
         Self {
             exit: exit.code(),
@@ -416,13 +425,6 @@ impl Suite {
                 add(Exit::NothingRan, "untested store", &text);
             }
         }
-        if strict && let stale @ 1.. = rows::stale_anchors(self).len() {
-            let text = format!(
-                "--strict is set, and the build has {}",
-                count(stale, "stale anchor")
-            );
-            add(Exit::Inconclusive, "stale anchors", &text);
-        }
         if strict && !self.changes().is_empty() {
             let text = "--strict is set, and the build has changed behaviour";
             add(Exit::Violated, "changed behaviour", text);
@@ -439,6 +441,9 @@ impl Suite {
                 "{scenario} did not detect {bug}, which was planted in the embedded store as a control: {why}. Passes in this suite prove nothing"
             );
             add(Exit::HarnessFault, CONTROL_PROBLEM, &text);
+        }
+        if strict {
+            problems.extend(Problem::of_stale_anchors(rows::stale_anchors(self).len()));
         }
         problems.extend(self.problems.iter().cloned());
         problems

@@ -262,13 +262,15 @@ pub(crate) fn omissions(suite: &Suite) -> Vec<String> {
             let reasons = reasons(suite, outcome).into_iter();
             reasons.map(move |(why, names)| format!("{names} {}: {why}", outcome.words()))
         });
-    let stale = stale_anchors(suite)
-        .into_iter()
-        .map(|anchor| format!("Stale: {anchor}."));
+    let stale = stale_anchors(suite).into_iter().map(as_omission);
     stale
         .chain(whole)
         .chain(not_checked(unchecked_parts(suite)))
         .collect()
+}
+
+pub(super) fn as_omission(stale_anchor: String) -> String {
+    format!("Stale: {stale_anchor}.")
 }
 
 /// Each stale anchor once, with its reason and its scenarios.
@@ -277,7 +279,19 @@ pub(super) fn stale_anchors(suite: &Suite) -> Vec<String> {
         let anchors = cell.runs.iter().flat_map(|run| &run.stale);
         anchors.map(|anchor| (cell.scenario.as_str(), anchor.as_str()))
     });
-    let groups = group_by_reason(pairs, NAMES_MAX).into_iter();
+    describe_stale(pairs)
+}
+
+/// Like [`stale_anchors`], from pairs of a scenario and an anchor. An anchor that many scenarios share is the harness's own,
+/// and so comes last.
+pub(super) fn describe_stale<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<String> {
+    let mut pairs: Vec<_> = pairs.collect::<BTreeSet<_>>().into_iter().collect();
+    let mut scenarios = HashMap::<_, usize>::new();
+    for (_, anchor) in &pairs {
+        *scenarios.entry(*anchor).or_default() += 1;
+    }
+    pairs.sort_by_key(|(_, anchor)| scenarios[anchor]);
+    let groups = group_by_reason(pairs.into_iter(), NAMES_MAX).into_iter();
     groups
         .map(|(anchor, names)| format!("{anchor}, in {names}"))
         .collect()

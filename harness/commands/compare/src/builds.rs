@@ -78,10 +78,13 @@ impl Builds<'_> {
         };
         let mut new = prepare(NEW)?;
         let mut base = prepare(BASE)?;
-        // The base would run without the fault, and so differ in what the fault causes.
-        let absent_in_new = new.absent_locations();
-        for (fault, why) in base.absent_locations() {
-            anyhow::ensure!(absent_in_new.contains_key(fault), why);
+        // With a fault in only one build, the runs would differ for that reason.
+        let absent = [&new, &base].map(PreparedRun::absent_locations);
+        if let Some(location) = absent[BASE].difference(&absent[NEW]).next() {
+            anyhow::bail!("it lacks {location}");
+        }
+        if let Some(location) = absent[NEW].difference(&absent[BASE]).next() {
+            anyhow::bail!("only it has {location}");
         }
         // A plan's traffic avoids the known bugs of its release. Those that only the new build has must not be avoided.
         new.plan.traffic = base.plan.traffic.clone();
@@ -121,7 +124,8 @@ impl Builds<'_> {
 }
 
 fn prepare_runnable(cell: &Cell<'_>) -> anyhow::Result<PreparedRun> {
-    let run = cell.prepare()?;
+    let mut run = cell.prepare()?;
+    run.options.allows_stale = cell.scenario.is_built_in();
     anyhow::ensure!(run.missing.is_empty(), "{}", run.missing.join("; "));
     Ok(run)
 }

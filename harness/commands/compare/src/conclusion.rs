@@ -23,6 +23,9 @@ pub(crate) fn problems(
     }
     if options.strict {
         problems.extend(change_problem(comparison));
+        problems.extend(Problem::of_stale_anchors(
+            comparison.coverage.stale_anchors().len(),
+        ));
     }
     if let Some(problem) = unresolved_problem(comparison, unresolved) {
         // Retests have taken the time of other trials, so the coverage says nothing more.

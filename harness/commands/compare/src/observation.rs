@@ -135,6 +135,8 @@ pub(crate) struct Observation {
     pub(crate) undecided: Vec<Guarantee>,
     /// What the verdict does not cover.
     pub(crate) not_checked: Vec<String>,
+    /// The stale anchors that the run went on without.
+    pub(crate) stale: Vec<String>,
     pub(crate) transcript: Option<Transcript>,
     pub(crate) took: Duration,
     pub(crate) processor_time: Duration,
@@ -270,6 +272,7 @@ impl Observation {
         let mut observation = Self {
             has_ended_early: checker::judge::early_end(judgement).is_some(),
             not_checked: reports::not_checked(judgement),
+            stale: reports::stale_anchors(judgement),
             ..Self::default()
         };
         for change in judgement.changes() {

@@ -14,7 +14,7 @@ pub mod shard;
 pub mod suite;
 pub mod upload;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
@@ -333,20 +333,19 @@ impl PreparedRun {
         })
     }
 
-    /// The faults, by name, whose function or failpoint the build lacks, each with a sentence that says so. A kill at a
-    /// stage does not count, since it has a fallback.
-    pub fn absent_locations(&self) -> BTreeMap<&str, String> {
-        let binary = &self.options.program.binary;
-        let steps = self.plan.steps.iter();
-        steps
+    /// The locations of the plan's faults that the build lacks. The run reports them as stale.
+    pub fn absent_locations(&self) -> BTreeSet<String> {
+        let absent = self
+            .plan
+            .steps
+            .iter()
             .filter_map(|step| match &step.action {
-                Action::Arm(arm) if arm.kill_stage().is_none() => {
-                    let absent = absent_location(arm, &self.plan.store, binary)?;
-                    Some((arm.fault.as_str(), absent.to_string()))
+                Action::Arm(arm) => {
+                    absent_location(arm, &self.plan.store, &self.options.program.binary)
                 }
                 _ => None,
-            })
-            .collect()
+            });
+        absent.map(|stale| stale.anchor).collect()
     }
 
     /// Runs the plan. A harness failure is returned as an outcome; an interruption by a signal is returned as an error.

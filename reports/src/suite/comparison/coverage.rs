@@ -12,9 +12,11 @@ use crate::{clock, grouped};
 /// Every comparison of a whole suite leaves parts of more scenarios unchecked, so only its details list those.
 const PARTLY_CHECKED_MAX: usize = 4;
 
-fn borrow_pairs(pairs: &[(String, String)]) -> impl Iterator<Item = (&str, &str)> {
+fn borrow_pairs<'a>(
+    pairs: impl IntoIterator<Item = &'a (String, String)>,
+) -> impl Iterator<Item = (&'a str, &'a str)> {
     pairs
-        .iter()
+        .into_iter()
         .map(|(scenario, note)| (scenario.as_str(), note.as_str()))
 }
 
@@ -35,11 +37,17 @@ impl Coverage {
             .collect()
     }
 
+    /// Each stale anchor of the new build once, with its reason and its scenarios.
+    pub fn stale_anchors(&self) -> Vec<String> {
+        rows::describe_stale(borrow_pairs(&self.stale))
+    }
+
     /// What the comparison did not check, one sentence each: whole scenarios, and parts of the others.
     pub(crate) fn omissions(&self) -> Vec<String> {
         self.skipped
             .iter()
             .map(|(name, why)| format!("{name} was not compared: {}.", why.trim_end_matches('.')))
+            .chain(self.stale_anchors().into_iter().map(rows::as_omission))
             .chain(rows::not_checked(borrow_pairs(&self.not_checked)))
             .collect()
     }

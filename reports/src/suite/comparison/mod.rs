@@ -13,6 +13,8 @@ pub mod record;
 mod text;
 
 use checker::history::words::{count, printable};
+use std::collections::BTreeSet;
+
 use checker::verdict::Exit;
 use serde::{Deserialize, Serialize};
 
@@ -217,6 +219,8 @@ pub struct Coverage {
     pub skipped: Vec<(String, String)>,
     /// What was not checked or compared in the other scenarios: pairs of a scenario and a note.
     pub not_checked: Vec<(String, String)>,
+    /// The new build's stale anchors: pairs of a scenario and an anchor. From results 1.6 on.
+    pub stale: BTreeSet<(String, String)>,
     /// The numbers of generated request sequences, and of responses, that were compared.
     pub sequences: u64,
     pub responses: u64,

@@ -36,6 +36,8 @@ pub fn text(results: &Results, place: &str) -> String {
                 &functions.describe_never_ran().unwrap_or_default(),
             );
         }
+        log.text
+            .list_row("Stale", &results.comparison.coverage.stale_anchors());
         log.finish(&results.covered(), &results.not_covered(), place);
     })
 }

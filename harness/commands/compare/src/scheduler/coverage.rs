@@ -156,6 +156,12 @@ impl Scheduler<'_> {
     pub(super) fn count_run(&mut self, job: &Job, run: &Observation) {
         self.coverage.runs += u64::from(!matches!(run.status, RunStatus::Skipped(_)));
         self.exported[job.build].extend(run.metrics().cloned());
+        if job.build == NEW {
+            let with_scenario = |anchor: &String| (job.trial.name().to_owned(), anchor.clone());
+            self.coverage
+                .stale
+                .extend(run.stale.iter().map(with_scenario));
+        }
         if let Some(reached) = &run.reached {
             self.changes.record(&job.trial.label, job.build, reached);
         }
