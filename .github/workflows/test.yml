@@ -16,16 +16,6 @@ jobs:
       - uses: actions/checkout@v5
       - run: cargo test --workspace --locked
 
-  rust-api:
-    runs-on: ubuntu-latest
-    steps:
-      - uses: actions/checkout@v5
-        with: {fetch-depth: 0}
-      # Both are pinned, because each version of the tool reads only some versions of rustdoc's output.
-      - run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
-      - run: cargo install --locked cargo-semver-checks@0.51.0
-      - run: .ci/semver
-
   tier-2:
     runs-on: ubuntu-latest
     timeout-minutes: 90

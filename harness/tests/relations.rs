@@ -72,7 +72,9 @@ fn assert_reported(
         let dir = tempfile::tempdir().unwrap();
         let judgement = judge_variant(edit, dir.path());
         let violated = new_violations(&judgement);
-        if aim.map_or(!violated.is_empty(), |aim| violated.contains(&aim)) {
+        // On a newer build, an edit that breaks only an observed rule is changed behaviour.
+        let is_noticed = !violated.is_empty() || judgement.changes().next().is_some();
+        if aim.map_or(is_noticed, |aim| violated.contains(&aim)) {
             reported += 1;
             continue;
         }

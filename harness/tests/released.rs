@@ -6,6 +6,7 @@ mod output_files;
 mod public_paths;
 mod release_0cc2ca4a;
 mod release_2000c472;
+mod release_20e1f461;
 mod release_214c2cc5;
 mod release_2f83fce8;
 mod release_4404ce5e;
@@ -23,12 +24,13 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use flate2::read::GzDecoder;
+use scenarios::plan::{Action, Plan};
 use serde_json::Value;
 use server::Server;
 
-const MAINS: [&str; 12] = [
+const MAINS: [&str; 13] = [
     "3e0c0f3", "d33d18f", "6a309f8", "214c2cc5", "0cc2ca4a", "e5edfa34", "d3cf7a03", "4404ce5e",
-    "2000c472", "2f83fce8", "4d3046af", "d19831fd",
+    "2000c472", "2f83fce8", "4d3046af", "d19831fd", "20e1f461",
 ];
 
 fn released(path: &str) -> std::path::PathBuf {
@@ -69,6 +71,27 @@ fn has(object: &Value, fields: &[&str]) {
     for field in fields {
         assert!(object.get(field).is_some(), "{field} is gone: {object}");
     }
+}
+
+/// Asserts that a plan has the steps of a stored one. A stage must be the same, but may have moved to a file operation.
+fn assert_same_steps(plan: &Plan, stored: &Plan) {
+    assert_eq!(plan.stages(), stored.stages());
+    let [steps, stored] = [plan, stored].map(|plan| {
+        let mut steps = plan.steps.clone();
+        for step in &mut steps {
+            if let Action::Arm(arm) = &mut step.action
+                && let Some(stage) = arm.stage()
+            {
+                let current = stage.kill();
+                arm.stage = current.stage;
+                arm.at = current.at;
+                arm.hit = current.hit;
+                arm.called_from = current.called_from;
+            }
+        }
+        steps
+    });
+    assert_eq!(steps, stored);
 }
 
 fn read_json(path: &Path) -> Value {

@@ -82,6 +82,9 @@ pub fn witness_text(report: &Report<'_>, story: &Story) -> String {
     if report.judgement.checks.is_empty() {
         text.line("  none ran");
     }
+    for anchor in &story.stale {
+        text.paragraph("  stale         ", anchor);
+    }
     for gap in &story.not_covered {
         text.paragraph("  not covered   ", gap);
     }

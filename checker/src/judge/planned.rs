@@ -38,7 +38,7 @@ struct StepResults {
     noted: BTreeSet<usize>,
     failed: BTreeMap<usize, String>,
     first_failure: Circumstances,
-    /// What was skipped before any step had failed, and what was skipped later.
+    /// The steps that were skipped before any had failed. `skipped` has the later ones.
     skipped_first: Vec<Finding>,
     skipped: Vec<Finding>,
     early_ends: Vec<Finding>,

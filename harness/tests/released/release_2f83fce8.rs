@@ -9,7 +9,9 @@
 
 use serde_json::{Value, json};
 
-use super::{assert_keeps_fields, read_json, released, reported, unpack_archive};
+use super::{
+    assert_keeps_fields, assert_same_steps, read_json, released, reported, unpack_archive,
+};
 
 const SCENARIOS: [(&str, &str); 2] = [
     ("defrag-crash", "etcd #14685"),
@@ -61,7 +63,7 @@ fn scenario_files_keep_their_stages() {
         let scenario = scenarios::find(file.to_str().unwrap()).unwrap();
         let plan = scenarios::plan(&scenario, 1, &Default::default()).unwrap();
         assert_eq!(plan.stages().len(), 2);
-        assert_eq!(plan.steps, stored.steps);
+        assert_same_steps(&plan, &stored);
     }
 }
 

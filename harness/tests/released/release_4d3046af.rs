@@ -14,7 +14,9 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::{assert_keeps_fields, read_json, released, reported, unpack_archive};
+use super::{
+    assert_keeps_fields, assert_same_steps, read_json, released, reported, unpack_archive,
+};
 
 fn known_bugs(verdict: &Value) -> Vec<&str> {
     let known = verdict["known"].as_array().unwrap().iter();
@@ -88,7 +90,7 @@ fn scenario_files_keep_their_steps() {
         let file = released(&format!("4d3046af/{name}.toml"));
         let scenario = scenarios::find(file.to_str().unwrap()).unwrap();
         let plan = scenarios::plan(&scenario, 1, &Default::default()).unwrap();
-        assert_eq!(plan.steps, stored.steps);
+        assert_same_steps(&plan, &stored);
     }
     let clock = scenarios::find(released("4d3046af/lease-clock.toml").to_str().unwrap()).unwrap();
     assert!(clock.passed_over.is_empty());

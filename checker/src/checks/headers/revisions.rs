@@ -29,7 +29,7 @@ pub(super) fn check(run: &Run<'_>, log: &RaftLog<'_>, findings: &mut Findings) {
     }
     for process in &log.processes {
         check_order(
-            LOCAL,
+            |_| LOCAL,
             &process.readings,
             |reading| !may_be_restoring(reading),
             findings,
@@ -48,7 +48,18 @@ pub(super) fn check(run: &Run<'_>, log: &RaftLog<'_>, findings: &mut Findings) {
         }
     }
     for readings in &periods {
-        check_order(GLOBAL, readings, is_linearizable, findings);
+        check_order(global_rule, readings, is_linearizable, findings);
+    }
+}
+
+/// etcd does not document which calls outside the KV service go through Raft.
+fn global_rule(reading: &Reading<'_>) -> Rule {
+    if reading.is_key_value() {
+        GLOBAL
+    } else {
+        GLOBAL.observed_as(
+            "Calls outside the KV service that go through Raft see every earlier revision.",
+        )
     }
 }
 
@@ -78,7 +89,7 @@ fn check_alone(reading: &Reading<'_>, findings: &mut Findings) {
 
 /// Requires that each reading for which `sees_earlier` holds saw the revisions that preceded its request.
 fn check_order(
-    rule: Rule,
+    rule_for: fn(&Reading<'_>) -> Rule,
     readings: &[Reading<'_>],
     sees_earlier: impl Fn(&Reading<'_>) -> bool,
     findings: &mut Findings,
@@ -105,12 +116,7 @@ fn check_order(
             && sees_earlier(reading)
         {
             let suffix = if is_write { " for a new write" } else { "" };
-            let rule = if reading.is_key_value() {
-                rule
-            } else {
-                rule.observed_as("Calls other than those of the KV service report the member's current revision, or none.")
-            };
-            findings.conflict(rule, [&first, reading], || {
+            findings.conflict(rule_for(reading), [&first, reading], || {
                 [
                     format!("revision {high}"),
                     format!("revision {revision}{suffix}"),

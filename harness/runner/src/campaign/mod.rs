@@ -491,6 +491,9 @@ impl Outcome {
             if !story.about.is_empty() {
                 sentence += &format!(" {}", story.about);
             }
+            if !story.stale.is_empty() {
+                sentence += &format!(" Stale: {}.", story.stale.join("; "));
+            }
             if !story.not_covered.is_empty() {
                 sentence += &format!(" Not checked: {}.", story.not_covered.join("; "));
             }

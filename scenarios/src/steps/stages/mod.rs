@@ -64,7 +64,7 @@ impl StagedOperation {
     }
 }
 
-/// Where a stage is in a stock binary of etcd.
+/// The location of a stage in a stock binary of etcd.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Site {
     /// The `hit`th of these system calls on a path.

@@ -57,7 +57,7 @@ impl Default for Faults {
 struct Fault {
     /// The first step that armed the fault.
     step: usize,
-    /// Where it was last armed, unless it delays threads.
+    /// The location at which it was last armed. `None` if it delays threads.
     location: Option<String>,
     /// Whether its location has been recorded as stale.
     is_stale: bool,
