@@ -8,7 +8,12 @@ macro_rules! recognisers {
         pub fn $name(code: i32, message: &str) -> bool {
             $((code == code::$code && message == $message))||+
         }
-    )+};
+    )+
+        /// Whether one of this module's predicates recognises the error.
+        pub fn is_recognised(code: i32, message: &str) -> bool {
+            $($name(code, message))||+
+        }
+    };
 }
 
 recognisers! {

@@ -87,7 +87,7 @@ fn an_observed_rule_binds_only_known_releases() {
     });
     for (records, rule) in [
         (canceled_with_reason, "cancel reason"),
-        (stale_users, "other than those of the KV service"),
+        (stale_users, "outside the KV service"),
         (with_statuses(&odd_sizes), "whole pages"),
         (with_statuses(&leaders), "at most one leader"),
         (
@@ -116,6 +116,28 @@ fn an_observed_rule_binds_only_known_releases() {
             Judgement::read(json!(newer).to_string().as_bytes()).unwrap(),
             newer
         );
+    }
+}
+
+#[test]
+fn a_rejection_with_an_unknown_message_is_changed_behaviour() {
+    for (code, message, changes) in [
+        (11, "etcdserver: too old", 1),
+        (14, "etcdserver: too old", 0),
+        (9, "etcdserver: can only promote a learner member", 0),
+    ] {
+        let records = run_with(|sim| {
+            let request = from_value(json!({"op": "range", "key": "a"})).unwrap();
+            let id = sim.invoke("m2", None, request);
+            let outcome =
+                json!({"status": "error", "code": code, "message": message, "origin": "server"});
+            let record = json!({"type": "return", "id": id, "at": sim.tick(), "outcome": outcome});
+            sim.history.push(from_value(record).unwrap());
+        });
+        let newer = judge_on(&records, true, Vec::new());
+        assert_eq!(exit(&newer), Exit::Holds);
+        assert_eq!(newer.changes().count(), changes);
+        assert_eq!(exit(&judge_on(&records, false, Vec::new())), Exit::Holds);
     }
 }
 

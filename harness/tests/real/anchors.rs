@@ -1,8 +1,9 @@
 //! Harmless changes of etcd's internals make anchors stale, which neither accuses etcd nor goes unmentioned.
 
 use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
 
-use crate::regressions::{job, write_build_without, write_scenario};
+use crate::regressions::{job, write_build_with, write_build_without, write_scenario};
 use crate::support::{Gauntlet, dir_of, text};
 
 const PUT: &str = "(*applierV3backend).Put\0";
@@ -17,7 +18,11 @@ fn write_changed_build(gauntlet: &Gauntlet, release: &str, changes: &[(&str, &st
             .success()
     );
     let path = gauntlet.call(&["etcd", "path", release]).stdout;
-    let mut image = std::fs::read(String::from_utf8(path).unwrap().trim()).unwrap();
+    change_build(gauntlet, String::from_utf8(path).unwrap().trim(), changes);
+}
+
+fn change_build(gauntlet: &Gauntlet, build: impl AsRef<Path>, changes: &[(&str, &str)]) {
+    let mut image = std::fs::read(build).unwrap();
     for (old, new) in changes {
         let found: Vec<_> = memchr::memmem::find_iter(&image, old).collect();
         assert!(!found.is_empty() && new.len() <= old.len(), "{old}");
@@ -196,4 +201,46 @@ fn the_newest_releases_have_all_of_the_harnesss_own_anchors() {
         let story = text(&dir_of(&gauntlet.run_sound(&args)).join("story.json"));
         assert!(!story.contains("\"stale\""), "{release}: {story}");
     }
+}
+
+#[test]
+#[ignore = "needs etcd 3.7.5"]
+fn the_absence_of_a_reworded_message_is_not_a_pass() {
+    let gauntlet = Gauntlet::new();
+    let reworded = ("became candidate", "starts campaign ");
+    write_changed_build(&gauntlet, "3.7.5", &[reworded]);
+    for form in [
+        "step = [{ do = 'expect', target = 'm1', no_log = TEXT, within = '100 ms' }]",
+        "limit = [{ log = TEXT, max = 0 }]",
+        "limit = [{ log = TEXT, min = 1 }]",
+    ] {
+        let run_with = |text: &str| {
+            let rest = "cluster.members = 1
+                traffic = { profile = 'writes', clients = 1, rate = 20, time = '300 ms' }";
+            let scenario = format!("{}\n{rest}", form.replace("TEXT", text));
+            write_scenario(&gauntlet, &scenario);
+            run(&gauntlet, "mine.toml", "./etcd")
+        };
+        let (code, sentence) = run_with("'became candidate'");
+        assert_eq!(code, 2, "{form}: {sentence}");
+        let anchor = "Inconclusive: the log message \"became candidate\" is not in the binary";
+        assert!(sentence.starts_with(anchor), "{form}: {sentence}");
+
+        let (code, sentence) = run_with("'became leader at term 99'");
+        assert_eq!(code, i32::from(form.contains("min")), "{form}: {sentence}");
+    }
+}
+
+#[test]
+#[ignore = "needs etcd 3.7.5 and ptrace"]
+fn a_panic_at_the_start_with_a_new_gate_fails_the_job() {
+    /// `xor eax, eax; mov [rax], eax`
+    const DEREFERENCE_NIL: &[u8] = b"\x31\xc0\x89\x00";
+    let gauntlet = Gauntlet::new();
+    write_build_with(&gauntlet, "(*lessor).SetCheckpointer", DEREFERENCE_NIL);
+    let build = gauntlet.out.path().join("etcd");
+    change_build(&gauntlet, build, &[("LeaseCheckpoint", "LeaseCheckpoynt")]);
+    let (code, printed) = job(&gauntlet, &["steady", "--runs=2"]);
+    assert_eq!(code, 1, "{printed}");
+    assert!(printed.contains("LeaseCheckpoynt=true"), "{printed}");
 }

@@ -13,6 +13,11 @@ const RETURN_ZERO: &[u8] = b"\x31\xc0\x31\xdb\x31\xc9\x31\xff\xc3";
 
 /// Writes `./etcd`, a copy of etcd 3.7.5 in which one function does nothing.
 pub(crate) fn write_build_without(gauntlet: &Gauntlet, function: &str) {
+    write_build_with(gauntlet, function, RETURN_ZERO);
+}
+
+/// Writes `./etcd`, a copy of etcd 3.7.5 in which one function begins with this machine code.
+pub(crate) fn write_build_with(gauntlet: &Gauntlet, function: &str, code: &[u8]) {
     let output = gauntlet.call(&["symbols", "etcd@3.7.5", function, "--json"]);
     let listing: Value = serde_json::from_slice(&output.stdout).unwrap();
     let entry = listing["matches"][0]["entry"].as_str().unwrap();
@@ -24,7 +29,7 @@ pub(crate) fn write_build_without(gauntlet: &Gauntlet, function: &str) {
         (within < segment.size()).then_some(segment.file_range().0 + within)
     });
     let offset = usize::try_from(offset.unwrap()).unwrap();
-    image[offset..][..RETURN_ZERO.len()].copy_from_slice(RETURN_ZERO);
+    image[offset..][..code.len()].copy_from_slice(code);
     let path = gauntlet.out.path().join("etcd");
     std::fs::write(&path, image).unwrap();
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755)).unwrap();

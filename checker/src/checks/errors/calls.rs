@@ -1,6 +1,6 @@
 //! Finds errors that a request cannot get in any state.
 
-use api::errors::{RULES, RequestKind, Rule, is_final};
+use api::errors::{RULES, RequestKind, Rule, code, is_final, is_recognised};
 
 use super::CAUSE;
 use super::validation::{Defect, Limits};
@@ -78,6 +78,23 @@ impl<'a> Rejection<'a> {
             .iter()
             .any(|rule| rule.kinds.contains(&kind) && rule.message == self.rule.message)
     }
+}
+
+/// The message with which etcd rejected a request, if gauntlet does not know it.
+pub(super) fn unknown_rejection<'a>(op: &Op<'a>) -> Option<&'a str> {
+    let (code, message) = op.server_error()?;
+    let is_rejection = matches!(
+        code,
+        code::INVALID_ARGUMENT
+            | code::NOT_FOUND
+            | code::PERMISSION_DENIED
+            | code::FAILED_PRECONDITION
+            | code::OUT_OF_RANGE
+    );
+    let is_unknown = || {
+        !is_recognised(code, message) && !RULES.iter().any(|rule| message.starts_with(rule.message))
+    };
+    (is_rejection && message.starts_with("etcdserver: ") && is_unknown()).then_some(message)
 }
 
 /// Why the request itself rules out its error. See `rangeKeys` in `storage/mvcc/kvstore_txn.go`, and `checkRange` and

@@ -15,7 +15,8 @@
 //! * "Key not found" needs `ignore_value` or `ignore_lease`, and a key that may be missing or has a lease.
 //! * A watch gets the ID that its client chose. TimeToLive lists keys only on request.
 //!
-//! Timeouts, unavailability and unknown messages are not judged.
+//! Timeouts, unavailability and unknown messages are not judged. On a newer build, a rejection with an unknown message is
+//! changed behaviour.
 
 mod calls;
 mod shape;
@@ -74,6 +75,11 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
                 ),
                 None => plausible.push(rejection),
             }
+        } else if run.is_newer_build()
+            && let Some(message) = calls::unknown_rejection(op)
+        {
+            let rule = CAUSE.observed_as("A request is rejected only with a known message.");
+            report(findings, rule, op, format_args!("failed with {message:?}"));
         }
     }
     shape::check_watch_ids(run, findings);

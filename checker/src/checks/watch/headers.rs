@@ -85,7 +85,8 @@ pub(super) fn judge(
             } else if is_future {
                 properties::HEADER
             } else {
-                properties::HEADER.observed()
+                properties::HEADER.observed_as(
+ "The header of a watch message has the current revision, or that of its whole batch.")
             };
             let title = format!("got a message whose header says {revision}, but {why}");
             delivered.breaches.add(

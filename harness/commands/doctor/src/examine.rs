@@ -7,7 +7,6 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use checker::history::{ErrorOrigin, Outcome, RangeRequest, Request};
-use checker::run::{About, Recorded, Run};
 use checker::verdict::Exit;
 use client::rpc::Session;
 use failpoints::process::Temporary;
@@ -15,7 +14,7 @@ use runner::campaign::exit_code::store_error;
 use runner::campaign::{Cell, runtime};
 use runner::cluster::{Cluster, MemberEnded};
 use runner::run::progress::Progress;
-use runner::run::{Interrupted, record};
+use runner::run::{Interrupted, has_panicked, record};
 use runner::system::console::causes;
 use runner::workload::admin::Admin;
 use scenarios::Scenario;
@@ -71,7 +70,7 @@ pub fn examine(target: &Target) -> anyhow::Result<Table> {
             Err(error) if rows.is_empty() && !error.is::<Interrupted>() => {
                 progress.finish();
                 let cause = describe_failed_start(&error, out.path());
-                return Err(if has_panicked(&out.path().join("latest")) {
+                return Err(if has_panicked(out.path()) {
                     store_error(Exit::Violated, format!("the store crashed: {cause}"))
                 } else {
                     target.start_error(&cause)
@@ -92,14 +91,6 @@ pub fn examine(target: &Target) -> anyhow::Result<Table> {
     progress.finish();
     table.areas = areas?;
     Ok(table)
-}
-
-fn has_panicked(dir: &Path) -> bool {
-    Recorded::read(dir).is_ok_and(|recorded| {
-        let run = Run::of(&recorded, About::default());
-        run.processes()
-            .any(|event| !event.is_planned() && event.has_panicked())
-    })
 }
 
 fn describe_failed_start(error: &anyhow::Error, out: &Path) -> String {

@@ -113,6 +113,13 @@ impl Cluster {
                 .is_ok_and(|symbols| symbols.lacks_text(text))
     }
 
+    /// Whether the absence of a text from a member's log shows nothing, because the build lacks it. Only words count,
+    /// since text with numbers or punctuation is usually assembled at run time.
+    pub(crate) async fn cannot_log(&self, member: &str, text: &str) -> bool {
+        let is_words = text.chars().all(|c| c.is_alphabetic() || " -".contains(c));
+        is_words && self.lacks_text(member, text).await
+    }
+
     /// Records the harness's own anchors that an unknown build lacks: the numbers of `shrink`, and the log messages from
     /// which it derives events. No scenario names them, so they never make a run inconclusive.
     pub(crate) async fn record_absent_anchors(&self) -> anyhow::Result<()> {

@@ -375,14 +375,6 @@ impl Nemesis {
                 };
                 self.verify_claim(claim, within, read).await
             }
-            // A user's text may be assembled at run time.
-            Condition::NoLog { text }
-                if self.tolerates_stale_anchors()
-                    && self.admin.cluster().lacks_text(member, text).await =>
-            {
-                self.skip_stale(step, &StaleAnchor::absent_message(text))
-                    .await
-            }
             Condition::NoLog { text } => {
                 self.ensure_can_log(member).await?;
                 let mut log = self.admin.cluster().log_tail(member).await?;
@@ -391,6 +383,10 @@ impl Nemesis {
                 let is_logged = log.finds(text)?;
                 if !is_logged {
                     self.ensure_can_log(member).await?;
+                    if self.admin.cluster().cannot_log(member, text).await {
+                        let stale = StaleAnchor::absent_message(text);
+                        return self.skip_stale(step, &stale).await;
+                    }
                 }
                 self.record_claim(claim, log_result(is_logged), !is_logged)
                     .await

@@ -1,13 +1,14 @@
 //! Decides whose failure it is if a run's phases fail. A store that crashed or never served gets a verdict. Any other
 //! error is the user's or the harness's.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use checker::history::{
     FaultAction, FaultPhase, Hang, HangStage, ObservationRecord, Phase, ProcessEventKind,
     is_fatal_line,
 };
+use checker::run::{About, Recorded, Run};
 use checker::verdict::Exit;
 use futures_util::future::BoxFuture;
 use install::failure_cause::is_flag_error;
@@ -265,4 +266,13 @@ async fn find_doubt(
     tokio::time::sleep(STARVATION_SAMPLE).await;
     let is_slow = waits.blames_machine() || recent.blames_machine();
     Ok(is_slow.then(|| "the machine was too busy to judge that".into()))
+}
+
+/// Whether a member panicked in the latest run in the directory `out`.
+pub fn has_panicked(out: &Path) -> bool {
+    Recorded::read(&out.join("latest")).is_ok_and(|recorded| {
+        let run = Run::of(&recorded, About::default());
+        run.processes()
+            .any(|event| !event.is_planned() && event.has_panicked())
+    })
 }

@@ -37,7 +37,7 @@ use reports::Story;
 use scenarios::plan::{Action, Plan};
 use tracing::debug;
 
-pub use self::failure::{StoreFailed, unless_store_fails};
+pub use self::failure::{StoreFailed, has_panicked, unless_store_fails};
 #[doc(hidden)]
 pub use self::kept_state::{KEPT_FILES, copy_kept_files, restart_kept};
 pub(crate) use self::phases::{LiveRun, TrafficEnd, Workload, conduct};

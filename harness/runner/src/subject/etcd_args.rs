@@ -20,6 +20,11 @@ impl Subject {
         Ok(self)
     }
 
+    /// Whether the job's flags give this feature gate one value in every run.
+    pub fn fixes_gate(&self, gate: &str) -> bool {
+        api::flags::Flags::parse(&self.etcd_args).sets_gate(gate)
+    }
+
     /// Like [`Self::with_etcd_args`], for the base of a comparison. Also returns the flags and single feature gates that
     /// this store lacks, and so runs without.
     pub fn with_accepted_etcd_args(mut self, etcd_args: &[String]) -> (Self, Vec<String>) {

@@ -82,7 +82,9 @@ pub(super) fn main(
     let new_gates = subject::new_gates(&builds[0], &builds[1]);
     // A gate that the base has too is a variation, which gets only the time that is left after the required scenarios.
     let will_test = |part: &UnknownPart| {
-        part.kind == PartKind::Gate && (args.time.is_some() || flips(&new_gates, part))
+        part.kind == PartKind::Gate
+            && !builds[0].fixes_gate(&part.name)
+            && (args.time.is_some() || flips(&new_gates, part))
     };
     for line in suite.stores[0].announce_unknown(will_test) {
         errln!("{}", printable(&line));

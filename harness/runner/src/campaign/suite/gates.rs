@@ -20,7 +20,7 @@ use scenarios::stores::flags;
 
 use crate::campaign::{Cell, Outcome, PreparedRun, runtime};
 use crate::run::progress::Progress;
-use crate::run::{Interrupted, record};
+use crate::run::{Interrupted, has_panicked, record};
 use crate::subject::{Subject, gate_flags, gate_name};
 use crate::workload::admin::Admin;
 use crate::workload::setup::wait_for_members;
@@ -189,7 +189,7 @@ fn allows_flips(cell: &Cell<'_>, plan: &Plan) -> bool {
     plan.limits.is_empty() && !plan.steps.iter().any(|step| needs_defaults(&step.action))
 }
 
-/// Whether all members of a cell's cluster serve with these flips.
+/// Whether the members of a cell's cluster accept these flips. A panic is not a refusal, so the runs get to report it.
 fn starts(cell: &Cell<'_>, flips: &[String]) -> anyhow::Result<bool> {
     let out = Temporary::create(|| tempfile::tempdir_in(cell.out))?;
     let PreparedRun {
@@ -206,7 +206,7 @@ fn starts(cell: &Cell<'_>, flips: &[String]) -> anyhow::Result<bool> {
     let progress = Progress::new("", true);
     match runtime()?.block_on(Box::pin(record(&plan, &options, &progress, serve))) {
         Err(error) if error.is::<Interrupted>() => Err(error),
-        result => Ok(result.is_ok()),
+        result => Ok(result.is_ok() || has_panicked(out.path())),
     }
 }
 

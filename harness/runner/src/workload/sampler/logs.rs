@@ -60,6 +60,28 @@ impl LogSearch {
         tokio::task::spawn_blocking(search).await?
     }
 
+    /// Stops counting the texts that no member has logged or can log, and returns them.
+    pub(super) async fn take_stale(&self, admin: &Admin) -> Vec<&str> {
+        let mut members = self.members.lock().await;
+        let mut stale = Vec::new();
+        for text in &self.texts {
+            let is_logged = |(all, _): &(LogMatches, u64)| all.text == *text && all.count > 0;
+            let mut is_stale = !members.is_empty();
+            for (member, log) in members.iter() {
+                is_stale = is_stale
+                    && !log.matches.iter().any(is_logged)
+                    && admin.cluster().cannot_log(member, text).await;
+            }
+            if is_stale {
+                stale.push(text.as_str());
+            }
+        }
+        for log in members.values_mut() {
+            log.matches.retain(|(all, _)| !stale.contains(&&*all.text));
+        }
+        stale
+    }
+
     /// Records the matches that were found since the last call.
     pub(super) async fn record(&self, admin: &Admin) -> anyhow::Result<()> {
         let (recorder, mut members) = (admin.recorder(), self.members.lock().await);

@@ -9,7 +9,7 @@ mod scheduler;
 
 use std::time::{Duration, Instant};
 
-use checker::history::{ObservationRecord, ResourceSample};
+use checker::history::{FaultPhase, ObservationRecord, ResourceSample};
 use measure::limits::{Limit, are_met_at_rest};
 use scenarios::plan::Plan;
 
@@ -101,10 +101,28 @@ impl<'a> Sampler<'a> {
             tokio::time::sleep(SETTLE_POLL).await;
         };
         self.record_stale_metrics(&at_rest).await?;
+        self.record_stale_messages().await?;
         for record in at_rest.into_iter().map(ObservationRecord::Resources) {
             admin.recorder().observe(record).await?;
         }
         self.logs.record(admin).await
+    }
+
+    /// Records the log messages that limits count, and that the build lacks.
+    async fn record_stale_messages(&self) -> anyhow::Result<()> {
+        let (cluster, recorder) = (self.admin.cluster(), self.admin.recorder());
+        for text in self.logs.take_stale(self.admin).await {
+            let stale = StaleAnchor::absent_message(text);
+            if cluster.tolerates_stale_anchors() {
+                cluster.record_stale(&stale).await?;
+            } else {
+                let (step, why) = (self.plan.first_unplanned_step(), stale.to_string());
+                recorder
+                    .fault(step, "limit", &[], FaultPhase::Skipped, why)
+                    .await?;
+            }
+        }
+        Ok(())
     }
 
     /// Records the metrics that limits need, and that a member does not have among its others.
