@@ -304,13 +304,15 @@ fn judge_reports(
         let own: Vec<_> = own
             .map(|(violation, ruling)| (violation.finding, ruling))
             .collect();
+        // A stale anchor may be all that the scenario's expectations were about.
+        let may_be_stale = guarantee == Guarantee::Limits && !run.stale_anchors().is_empty();
+        let is_required = options.tests.contains(&guarantee)
+            && !is_tested_elsewhere(run, guarantee)
+            && !may_be_stale;
         decide_check(&Evidence {
             report: &changes::separate(report, &own),
             violations: own,
-            is_required: options.tests.contains(&guarantee)
-&& !is_tested_elsewhere(run, guarantee)
-// A stale anchor may be all that the scenario's expectations were about.
-&& (guarantee != Guarantee::Limits || run.stale_anchors().is_empty()),
+            is_required,
             gap,
         })
     };

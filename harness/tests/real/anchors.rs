@@ -10,7 +10,7 @@ const PUT: &str = "(*applierV3backend).Put\0";
 const RENAMED_PUT: (&str, &str) = (PUT, "(*applierV3backend).Set\0");
 
 /// Writes `./etcd`, a copy of a release in which each text is replaced by one of at most its length.
-fn write_changed_build(gauntlet: &Gauntlet, release: &str, changes: &[(&str, &str)]) {
+pub(crate) fn write_changed_build(gauntlet: &Gauntlet, release: &str, changes: &[(&str, &str)]) {
     assert!(
         gauntlet
             .call(&["etcd", "install", release])

@@ -2,7 +2,6 @@
 
 use std::io::Write as _;
 use std::net::TcpListener;
-use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 
 use rustls::pki_types::PrivateKeyDer;
@@ -260,17 +259,9 @@ fn an_upload_trusts_the_certificates_of_the_machine() {
 fn unknown_gates_are_flipped_unless_members_do_not_start_with_that() {
     let gauntlet = Gauntlet::new();
     let out = gauntlet.out.path();
-    expect(&gauntlet, "etcd install 3.7.5", 0);
     // etcd starts with this gate only if LeaseCheckpoint is on too.
-    let mut binary = std::fs::read(expect(&gauntlet, "etcd path 3.7.5", 0)).unwrap();
-    let (old, new) = (b"LeaseCheckpointPersist", b"LeaseCheckpointUnknown");
-    for at in 0..binary.len() {
-        if binary[at..].starts_with(old) {
-            binary[at..][..new.len()].copy_from_slice(new);
-        }
-    }
-    std::fs::write(out.join("etcd"), binary).unwrap();
-    std::fs::set_permissions(out.join("etcd"), PermissionsExt::from_mode(0o755)).unwrap();
+    let renamed = ("LeaseCheckpointPersist", "LeaseCheckpointUnknown");
+    crate::anchors::write_changed_build(&gauntlet, "3.7.5", &[renamed]);
     let scenario = "name = 'a'\ntitle = 'A'\ncluster.members = 1\ntraffic.time = '300 ms'\n";
     std::fs::write(out.join("a.toml"), scenario).unwrap();
     let without = format!(

@@ -1,5 +1,6 @@
 //! Finds errors that a request cannot get in any state.
 
+use api::errors::messages::is_from_etcd;
 use api::errors::{RULES, RequestKind, Rule, code, is_final, is_recognised};
 
 use super::CAUSE;
@@ -94,7 +95,7 @@ pub(super) fn unknown_rejection<'a>(op: &Op<'a>) -> Option<&'a str> {
     let is_unknown = || {
         !is_recognised(code, message) && !RULES.iter().any(|rule| message.starts_with(rule.message))
     };
-    (is_rejection && message.starts_with("etcdserver: ") && is_unknown()).then_some(message)
+    (is_rejection && is_from_etcd(message) && is_unknown()).then_some(message)
 }
 
 /// Why the request itself rules out its error. See `rangeKeys` in `storage/mvcc/kvstore_txn.go`, and `checkRange` and

@@ -23,6 +23,9 @@ use crate::history::{WatchDelivery, WatchResponse};
 use crate::run::Watch;
 use crate::verdict::Assumption;
 
+const CURRENT_OR_BATCH: &str =
+    "The header of a watch message has the current revision, or that of its whole batch.";
+
 /// How many progress requests without a response are passed on to the next segment.
 const PENDING_MAX: usize = 16;
 
@@ -62,12 +65,11 @@ pub(super) fn judge(
                 .then(|| "that is below the compact revision".to_owned())
         } else if is_future {
             Some("the write of that revision had not been sent yet".to_owned())
-        } else if response.events.is_empty() {
+        } else if response.events.is_empty() && response.canceled && revision == 0 {
             // A cancellation may leave its revision unset.
-            let is_unset = response.canceled && revision == 0;
-            requested
-                .filter(|_| !is_unset)
-                .and_then(|at| outdated(watch, message, at, reached))
+            None
+        } else if response.events.is_empty() {
+            requested.and_then(|at| outdated(watch, message, at, reached))
         } else if response.fragment || !fills_batches {
             None
         } else {
@@ -85,8 +87,7 @@ pub(super) fn judge(
             } else if is_future {
                 properties::HEADER
             } else {
-                properties::HEADER.observed_as(
- "The header of a watch message has the current revision, or that of its whole batch.")
+                properties::HEADER.observed_as(CURRENT_OR_BATCH)
             };
             let title = format!("got a message whose header says {revision}, but {why}");
             delivered.breaches.add(

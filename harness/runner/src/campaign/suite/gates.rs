@@ -149,7 +149,10 @@ fn with_flips<'a>(cell: &Cell<'a>, flips: &[String]) -> Cell<'a> {
 
 /// The flips that can be added to a cell's plan.
 fn applicable(cell: &Cell<'_>, plan: &Plan, flips: &[String]) -> Vec<String> {
-    let Some(release) = plan.store.release().filter(|_| allows_flips(cell, plan)) else {
+    if !allows_flips(cell, plan) {
+        return Vec::new();
+    }
+    let Some(release) = plan.store.release() else {
         return Vec::new();
     };
     let spelled = plan.cluster.all_flags();
@@ -167,8 +170,10 @@ fn allows_flips(cell: &Cell<'_>, plan: &Plan) -> bool {
         return false;
     }
     // Turning a feature off may avoid its known bug.
-    let expected = plan.expected().filter(|_| plan.planted.is_none());
-    if expected.is_some_and(|expected| expected.verdict == ExpectedVerdict::Violated) {
+    if plan.planted.is_none()
+        && let Some(expected) = plan.expected()
+        && expected.verdict == ExpectedVerdict::Violated
+    {
         return false;
     }
     let is_users = !cell.scenario.is_built_in();

@@ -22,7 +22,10 @@ impl<'a> Api<'a> {
         let mut api = Self::default();
         for file in files {
             api.add_messages(&format!(".{}", file.package()), &file.message_type);
-            for service in file.service.iter().filter(|_| is_etcds(file)) {
+            if !is_etcds(file) {
+                continue;
+            }
+            for service in &file.service {
                 for method in &service.method {
                     let name = format!("{}/{}", service.name(), method.name());
                     api.methods.insert((file.package(), name), method);

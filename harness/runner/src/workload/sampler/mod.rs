@@ -110,15 +110,16 @@ impl<'a> Sampler<'a> {
 
     /// Records the log messages that limits count, and that the build lacks.
     async fn record_stale_messages(&self) -> anyhow::Result<()> {
-        let (cluster, recorder) = (self.admin.cluster(), self.admin.recorder());
+        let cluster = self.admin.cluster();
         for text in self.logs.take_stale(self.admin).await {
             let stale = StaleAnchor::absent_message(text);
             if cluster.tolerates_stale_anchors() {
                 cluster.record_stale(&stale).await?;
             } else {
-                let (step, why) = (self.plan.first_unplanned_step(), stale.to_string());
-                recorder
-                    .fault(step, "limit", &[], FaultPhase::Skipped, why)
+                let step = self.plan.first_unplanned_step();
+                self.admin
+                    .recorder()
+                    .fault(step, "limit", &[], FaultPhase::Skipped, stale.to_string())
                     .await?;
             }
         }
