@@ -269,6 +269,8 @@ pub enum Condition {
     NoLog { text: String },
     /// The member's process has exited.
     Exited,
+    /// The member's process is running.
+    Running,
 }
 
 /// The largest bound that a step may set on a metric. Prometheus's floating-point values are exact up to this number.
@@ -295,8 +297,10 @@ impl ExpectStep {
         }
         conditions.extend(f.optional("log").map(|text| Condition::Log { text }));
         conditions.extend(f.optional("no_log").map(|text| Condition::NoLog { text }));
-        if f.boolean("exited", false) {
-            conditions.push(Condition::Exited);
+        match f.take("exited").and_then(|field| field.boolean()) {
+            Some(true) => conditions.push(Condition::Exited),
+            Some(false) => conditions.push(Condition::Running),
+            None => {}
         }
         if conditions.len() != 1 {
             f.problem("name one condition; allowed: page, metric, log, no_log, exited");

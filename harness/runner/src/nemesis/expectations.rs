@@ -360,7 +360,7 @@ impl Nemesis {
                 let read = || self.read_log(member, text, stale.clone());
                 self.verify_claim(claim, within, read).await
             }
-            Condition::Exited => {
+            Condition::Exited | Condition::Running => {
                 let read = || async {
                     let has_exited = !self.admin.cluster().is_running(member).await;
                     let observed = if has_exited {
@@ -369,7 +369,7 @@ impl Nemesis {
                         "a running process"
                     };
                     Ok(Reading::of(
-                        has_exited,
+                        has_exited == (expect.condition == Condition::Exited),
                         Observed::other(observed.to_owned()),
                     ))
                 };
@@ -453,6 +453,7 @@ fn describe(condition: &Condition) -> (String, String) {
         Condition::Log { text } => ("the log".into(), format!("a line with {text:?}")),
         Condition::NoLog { text } => ("the log".into(), format!("no line with {text:?}")),
         Condition::Exited => ("the process".into(), "an exit".into()),
+        Condition::Running => ("the process".into(), "a running process".into()),
     }
 }
 
