@@ -17,6 +17,7 @@ pub(crate) mod planned;
 mod rest;
 mod rulings;
 pub(crate) mod summary;
+mod suspension;
 
 #[doc(hidden)]
 pub use self::defective::DefectiveMember;
@@ -449,11 +450,14 @@ fn unfinished(run: &Run<'_>) -> Option<RunGap> {
 /// The gap of a run that did not carry out its plan.
 fn unmet_plan(run: &Run<'_>, tests: &[Guarantee]) -> Option<RunGap> {
     let exhaustion = run.exhaustion().first().map(Finding::of_exhaustion);
-    let reasons: Vec<_> = exhaustion
+    let mut reasons: Vec<_> = exhaustion
         .into_iter()
         .chain(planned::missing(run))
         .chain(checks::find_untested_requests(run, tests))
         .collect();
+    if !reasons.is_empty() {
+        reasons.splice(..0, suspension::reason(run));
+    }
     (!reasons.is_empty()).then_some(RunGap {
         summary: "holds, but not everything that the plan requires happened",
         reasons,

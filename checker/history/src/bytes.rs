@@ -179,7 +179,11 @@ impl Serialize for Bytes {
 }
 
 #[derive(Deserialize)]
-#[serde(untagged, deny_unknown_fields)]
+#[serde(
+    untagged,
+    deny_unknown_fields,
+    expecting = "expected an object with `base64`, or with `text`, `pad` and `length`"
+)]
 enum TaggedBytes {
     Binary {
         base64: String,

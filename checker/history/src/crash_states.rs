@@ -60,6 +60,9 @@ pub struct CrashStates {
     /// Why the search is incomplete, such as a write that the recording could not see.
     #[serde(skip_serializing_if = "is_default")]
     pub inconclusive: String,
+    /// Whether a signal ended the restarts before all sampled states had their turn. From format 1.18 on.
+    #[serde(skip_serializing_if = "is_default")]
+    pub was_interrupted: bool,
     /// Listed only under the strict model. From format 1.11 on.
     #[serde(skip_serializing_if = "is_default")]
     pub missing_syncs: Vec<MissingSync>,
@@ -87,6 +90,8 @@ pub enum Uncompared {
     ReadTooLate,
     /// It did not serve in time, and was waiting for a processor or the disk.
     Starved,
+    /// gauntlet was suspended while the member ran. From format 1.18 on.
+    Suspended,
     Machine {
         problem: MachineProblem,
     },
@@ -125,6 +130,7 @@ impl fmt::Display for Uncompared {
             Self::NoLog => "the cluster's log could not be rebuilt",
             Self::NoReference => "a member that never crashed could not be read",
             Self::ReadTooLate | Self::Starved => "the machine was too slow",
+            Self::Suspended => "gauntlet was suspended",
             Self::Machine {
                 problem: MachineProblem::DiskFull,
             } => "the temporary directory was full: free some space in TMPDIR",

@@ -139,6 +139,12 @@ pub enum EffectKind {
         /// Completes the sentence, as in `is not exported`.
         why: String,
     },
+    /// gauntlet was not running for this long, between `since` and the effect's time. The member is empty. If the
+    /// machine slept, the run's clock stood still, and the suspension is longer than that interval.
+    Suspended {
+        since: u64,
+        length_ms: u64,
+    },
 
     /// An effect of a newer format.
     #[serde(other)]

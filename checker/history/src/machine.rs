@@ -50,6 +50,18 @@ impl MachineProblem {
         messages.find_map(|(message, problem)| line.contains(message).then_some(problem))
     }
 
+    /// The limit on processes or memory that one of gauntlet's own errors or panics reports, if any.
+    pub fn in_own_error(message: &str) -> Option<Self> {
+        // `fork` and `pthread_create` fail with EAGAIN.
+        if message.contains("Resource temporarily unavailable") {
+            Some(Self::TooManyThreads)
+        } else {
+            message
+                .contains("Cannot allocate memory")
+                .then_some(Self::OutOfMemory)
+        }
+    }
+
     /// The problem and its remedy, for a member of this name.
     pub fn describe(self, member: &str) -> String {
         match self {
@@ -60,10 +72,12 @@ impl MachineProblem {
                 format!("{member} ran out of file descriptors; raise `ulimit -n`")
             }
             Self::OutOfMemory => {
-                format!("the machine had no memory left for {member}; run fewer jobs at a time")
+                format!(
+                    "the machine had no memory left for {member}; run fewer jobs at a time, and check `ulimit -v` and `ulimit -d`"
+                )
             }
             Self::TooManyThreads => format!(
-                "the machine did not let {member} create a thread; raise `ulimit -u` or the limit on pids"
+                "the machine did not let {member} create a thread or process; raise `ulimit -u` or the limit on pids, and check `ulimit -v` and `ulimit -d`"
             ),
             Self::AddressInUse => {
                 format!("another process had taken an address of {member}; run it again")

@@ -48,6 +48,12 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     if !record.inconclusive.is_empty() {
         findings.inconclusive(Finding::new(&record.inconclusive, vec![]));
     }
+    // A sample of any size can prove a violation, but only the whole sample allows a pass.
+    if record.was_interrupted && record.windows.is_empty() {
+        let states = count(record.restarted as usize, "crash state");
+        let why = format!("the run was interrupted after restarts from {states}");
+        findings.inconclusive(Finding::new(why, vec![]));
+    }
     findings.judged(record.restarted as usize, "crash state");
     findings.judged(record.promises as usize, "acknowledgement");
     findings.judged(record.commits as usize, "commit");
@@ -74,6 +80,7 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
         }
     }
     let is_explained = !record.inconclusive.is_empty()
+        || record.was_interrupted
         || uncompared
             .iter()
             .any(|(reason, _)| !gap_of(reason).is_tolerated());

@@ -10,7 +10,7 @@
 //! * A forced new cluster or a restore that may lack a change of accounts or leases covers `permitted`, or the state of
 //!   leases, from that step on.
 //! * A write that a long run stopped tracking covers `durable`, `watch`, `lease`, `locks` and `errors` in its segment.
-//! * A lack of disk space or memory covers `live` in its segment.
+//! * A lack of disk space or memory covers `live` in its segment. A [suspension](super::suspension) covers time limits.
 //!
 //! The rules that assume intact data concern header revisions, hashes, downgrades, the state of leases, errors about
 //! keys, and locks. For watches, they concern headers, the order within a revision, and deletes that no response lists.
@@ -53,7 +53,7 @@ const LEASE_STATES: &[FindingKind] = &[
 /// Why an assumption is false.
 #[derive(Clone, Debug)]
 pub(super) enum Cause {
-    Exhaustion(Box<Finding>),
+    Machine(Box<Finding>),
     DroppedWrite,
     FlippedBits(String),
     UnprotectedChange(String),
@@ -71,7 +71,7 @@ impl Cause {
     /// The reason for which a check is inconclusive once `finding` is set aside.
     pub(super) fn describe(&self, finding: &Finding) -> Finding {
         let cause = match self {
-            Self::Exhaustion(reason) => return (**reason).clone(),
+            Self::Machine(reason) => return (**reason).clone(),
             Self::DroppedWrite => DROPPED_WRITE.to_owned(),
             Self::FlippedBits(member) => {
                 format!("the plan flipped bits in data that {member} read")
@@ -109,9 +109,10 @@ pub(super) fn of_records(run: &Run<'_>, needs_dropped_write: bool) -> Vec<Excuse
     };
     let mut excuses = Vec::new();
     if let Some(exhaustion) = run.exhaustion().first() {
-        let cause = Cause::Exhaustion(Box::new(Finding::of_exhaustion(exhaustion)));
+        let cause = Cause::Machine(Box::new(Finding::of_exhaustion(exhaustion)));
         excuses.push(of_whole_run(cause, Assumption::SoundMachine));
     }
+    excuses.extend(super::suspension::excuses(run));
     for (member, since) in flipped(run) {
         excuses.extend(of_flipped_bits(run, member, since));
     }

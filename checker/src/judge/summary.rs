@@ -30,6 +30,15 @@ pub(super) fn has_open_check(checks: &[CheckReport], tainted: &BTreeSet<Guarante
     !down && checks.iter().any(is_open)
 }
 
+/// The first reason for which a guarantee's check is inconclusive, if it is.
+fn why_inconclusive(judgement: &Judgement, guarantee: Guarantee) -> Option<&str> {
+    let mut checks = judgement.checks.iter();
+    let check = checks
+        .find(|check| check.guarantee == guarantee && check.verdict == Verdict::Inconclusive)?;
+    let reason = check.findings.first();
+    Some(reason.map_or(&check.summary, |reason| &reason.title))
+}
+
 /// The verdict in a sentence or two.
 pub(crate) fn sentence(judgement: &Judgement, tainted: &BTreeSet<Guarantee>) -> String {
     let verdict = judgement.verdict.name();
@@ -50,8 +59,12 @@ pub(crate) fn sentence(judgement: &Judgement, tainted: &BTreeSet<Guarantee>) -> 
             Some(Guarantee::Live) if judgement.exit == Exit::Liveness.code() => {
                 format!("{verdict} (no safety violation, but live is violated){possible}")
             }
+            _ if !judgement.complete && judgement.broken().next().is_none() => {
+                format!("{verdict} (the run was cut short)")
+            }
             Some(guarantee) => {
-                format!("{verdict} ({guarantee}: {}){possible}", guarantee.promise())
+                let detail = why_inconclusive(judgement, guarantee).unwrap_or(guarantee.promise());
+                format!("{verdict} ({guarantee}: {detail}){possible}")
             }
             None if judgement.changes().next().is_some() => {
                 format!("{verdict}, with changed behaviour")

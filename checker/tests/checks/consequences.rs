@@ -1,8 +1,8 @@
 //! Each excuse for a finding, in a run in which it applies and in one in which it must not.
 
 use checker::history::{
-    ClientEvent, ClientEventKind, Exhaustion, FaultPhase, FaultRecord, MachineProblem,
-    ObservationRecord, UnmodelledEffect,
+    ClientEvent, ClientEventKind, Effect, EffectKind, Exhaustion, FaultPhase, FaultRecord,
+    MachineProblem, ObservationRecord, Phase, UnmodelledEffect,
 };
 use checker::judge::{Options, judge};
 use checker::known::{Frequency, KnownBug, Signature};
@@ -227,6 +227,35 @@ fn an_exhausted_machine_excuses_only_liveness() {
             ),
             expected
         );
+    }
+}
+
+#[test]
+fn a_suspension_excuses_only_the_time_limits_that_it_can_affect() {
+    let sound = sound_run();
+    let phase_at = |phase| Run::of(&sound, About::default()).phase_at(phase).unwrap();
+    let [traffic, liveness, stop] = [Phase::Traffic, Phase::Liveness, Phase::Stop].map(phase_at);
+    for (since, length_ms, guarantee, kind, expected) in [
+        (liveness, 0, G::Live, K::Unserved, Inconclusive),
+        (traffic, 0, G::Live, K::Unserved, Violated),
+        (stop, 0, G::Live, K::Unserved, Violated),
+        (traffic, 0, G::Live, K::ShutdownHang, Inconclusive),
+        (traffic, 0, G::Watch, K::Prompt, Inconclusive),
+        (traffic, 0, G::Lease, K::Outlived, Inconclusive),
+        (traffic, 0, G::Lease, K::EndedEarly, Violated),
+        // The run's clock stood still.
+        (traffic, 60_000, G::Lease, K::EndedEarly, Inconclusive),
+        (traffic, 60_000, G::Durable, K::Lost, Violated),
+    ] {
+        let mut records = sound_run();
+        let suspension = Effect::new(since, "", EffectKind::Suspended { since, length_ms });
+        let observations = &mut records.observations.list;
+        observations.push(ObservationRecord::Effect(suspension));
+        let seen = vec![(guarantee, violation(kind, "m1", stop, None))];
+        let judgement = judged(&records, About::default(), seen, Vec::new());
+        assert_eq!(verdict(&judgement, guarantee), expected, "{kind} {since}");
+        let is_named = judgement.summary.contains("gauntlet was suspended");
+        assert_eq!(is_named, expected == Inconclusive, "{}", judgement.summary);
     }
 }
 

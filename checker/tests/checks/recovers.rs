@@ -32,6 +32,7 @@ fn one_state_that_was_not_judged_prevents_a_pass() {
         ("no_data", 100, Inconclusive),
         ("removed", 50, Holds),
         ("starved", 1, Inconclusive),
+        ("suspended", 1, Inconclusive),
         ("no_log", 1, Inconclusive),
         ("keys_ambiguous", 1, Inconclusive),
         ("of_a_later_format", 1, Inconclusive),
@@ -41,6 +42,16 @@ fn one_state_that_was_not_judged_prevents_a_pass() {
             verdict,
         );
     }
+}
+
+#[test]
+fn an_interrupted_search_keeps_its_violations_and_never_passes() {
+    assert_verdict(json!({"was_interrupted": true}), Inconclusive);
+    let window = json!({"member": "m1", "problem": {"kind": "cannot-recover"}});
+    assert_verdict(
+        json!({"was_interrupted": true, "windows": [window]}),
+        Violated,
+    );
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! A [`Spawner`] starts each through a launcher (see [`launcher_main`]), so that it leads its own process group and
 //! the kernel kills it however the harness dies. A [`Process`] owns the child and kills it on drop. A [`Handle`] stays
 //! safe to use after that. [`descendants`] walks a process tree, and [`CleanExit`] exits without leaving one behind.
-//! [`TimedCommand`] runs any other command with a timeout.
+//! [`TimedCommand`] runs any other command with a timeout, which a [`Stopwatch`] measures.
 
 mod abandoned;
 mod exit;
@@ -11,6 +11,7 @@ mod group;
 mod launch;
 mod meter;
 mod spawn;
+mod stopwatch;
 mod temporary;
 mod timed;
 mod tree;
@@ -36,6 +37,7 @@ pub use launch::launcher_main;
 #[doc(hidden)]
 pub use meter::ProcessorMeter;
 pub use spawn::{SpawnError, SpawnSpec, Spawner};
+pub use stopwatch::Stopwatch;
 pub use temporary::{Temporary, remove_temporary_files};
 pub use timed::TimedCommand;
 pub use tree::{Descendant, Descendants, descendants};

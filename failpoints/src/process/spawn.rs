@@ -4,11 +4,12 @@ use std::ffi::OsString;
 use std::fs::{File, OpenOptions};
 use std::io::{self, PipeReader, Read};
 use std::os::fd::AsFd;
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -17,11 +18,17 @@ use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
 use tokio::sync::oneshot;
 
-use super::Process;
 use super::launch::{Mode, READY, SUBCOMMAND};
+use super::{ExitStatus, Process, Stopwatch};
 
 /// Timeout for a launcher to exec the member. It takes milliseconds; the margin is for a heavily loaded machine.
 const LAUNCH_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// How often a launcher that has not reported yet is continued, in case a stop signal has caught it.
+const CONTINUE_INTERVAL_MS: u16 = 200;
+
+/// How often a launch is tried if signals kill the launcher.
+const LAUNCH_ATTEMPTS: usize = 3;
 
 #[derive(Clone, Debug)]
 pub struct SpawnSpec {
@@ -73,6 +80,9 @@ pub enum SpawnError {
     /// The launcher executable exited or timed out without reporting that it was about to exec the member.
     #[error("{path} did not act as a launcher: does its main call launcher_main() first?")]
     NotALauncher { path: PathBuf },
+    /// A signal killed the launcher before it could report.
+    #[error("the launcher {path} was killed by {}", ExitStatus::Signal(*.signal))]
+    Signalled { path: PathBuf, signal: i32 },
     /// A thread could not be started, or the spawner's thread has exited.
     #[error("the spawner's thread: {0}")]
     Thread(String),
@@ -181,7 +191,18 @@ impl Spawner {
     }
 }
 
+/// A launcher is in this process's group until it has created its own, so it gets the terminal's Ctrl-C and Ctrl-Z.
 fn launch(spec: &SpawnSpec, mode: Mode) -> Result<Process, SpawnError> {
+    for _ in 1..LAUNCH_ATTEMPTS {
+        match launch_once(spec, mode) {
+            Err(SpawnError::Signalled { .. }) => {}
+            result => return result,
+        }
+    }
+    launch_once(spec, mode)
+}
+
+fn launch_once(spec: &SpawnSpec, mode: Mode) -> Result<Process, SpawnError> {
     let log = if spec.log.as_os_str().is_empty() {
         None
     } else {
@@ -215,12 +236,10 @@ fn launch(spec: &SpawnSpec, mode: Mode) -> Result<Process, SpawnError> {
     // Close this process's copy of the pipe's write end, which the command owns.
     drop(command);
 
-    let failure = match read_report(report) {
+    let failure = match read_report(report, &child) {
         Ok(message) => match message.split_first() {
             Some((&READY, [])) => None,
-            None => Some(SpawnError::NotALauncher {
-                path: spec.launcher.clone(),
-            }),
+            None => Some(explain_silence(spec, &mut child)),
             Some((first, rest)) => Some(SpawnError::Member {
                 binary: spec.binary.clone(),
                 reason: String::from_utf8_lossy(if *first == READY { rest } else { &message })
@@ -241,6 +260,17 @@ fn launch(spec: &SpawnSpec, mode: Mode) -> Result<Process, SpawnError> {
             discard(&mut child);
             Err(error)
         }
+    }
+}
+
+/// The error for a launcher that closed its pipe without a report.
+fn explain_silence(spec: &SpawnSpec, child: &mut Child) -> SpawnError {
+    let path = spec.launcher.clone();
+    // A process that is exiting keeps its status. One that only closed the pipe gets this SIGKILL.
+    discard(child);
+    match child.wait().ok().and_then(|status| status.signal()) {
+        Some(signal) if signal != Signal::SIGKILL as i32 => SpawnError::Signalled { path, signal },
+        _ => SpawnError::NotALauncher { path },
     }
 }
 
@@ -267,14 +297,20 @@ fn open_log(path: &Path) -> Result<File, SpawnError> {
 }
 
 /// Reads the launcher's status (its ready byte and any error) from the pipe, until exec or exit closes the other end.
-fn read_report(mut pipe: PipeReader) -> io::Result<Vec<u8>> {
-    let deadline = Instant::now() + LAUNCH_TIMEOUT;
+fn read_report(mut pipe: PipeReader, launcher: &Child) -> io::Result<Vec<u8>> {
+    let stopwatch = Stopwatch::start();
     let mut message = Vec::new();
     loop {
-        let left = deadline.saturating_duration_since(Instant::now());
-        let timeout = PollTimeout::try_from(left).unwrap_or(PollTimeout::MAX);
+        let timeout = PollTimeout::from(CONTINUE_INTERVAL_MS);
         match poll(&mut [PollFd::new(pipe.as_fd(), PollFlags::POLLIN)], timeout) {
-            Ok(0) => return Err(io::ErrorKind::TimedOut.into()),
+            Ok(0) if stopwatch.running() > LAUNCH_TIMEOUT => {
+                return Err(io::ErrorKind::TimedOut.into());
+            }
+            Ok(0) => {
+                // If Ctrl-Z stopped the launcher while it was leaving the group, it has missed the shell's SIGCONT.
+                let _ = kill(Pid::from_raw(launcher.id().cast_signed()), Signal::SIGCONT);
+                continue;
+            }
             Ok(_) => {}
             Err(Errno::EINTR) => continue,
             Err(error) => return Err(error.into()),

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 
-use super::Descendants;
+use super::{Descendants, Stopwatch};
 
 /// How long to retry starting a program that is still open for writing (`ETXTBSY`).
 const BUSY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -21,7 +21,7 @@ const POLL_MAX: Duration = Duration::from_millis(20);
 #[derive(Debug)]
 pub struct TimedCommand {
     child: Child,
-    started: Instant,
+    started: Stopwatch,
     timeout: Duration,
 }
 
@@ -44,7 +44,7 @@ impl TimedCommand {
         };
         Ok(Self {
             child,
-            started: Instant::now(),
+            started: Stopwatch::start(),
             timeout,
         })
     }
@@ -66,7 +66,7 @@ impl TimedCommand {
     ) -> io::Result<Option<ExitStatus>> {
         loop {
             let status = self.child.try_wait()?;
-            let elapsed = self.started.elapsed();
+            let elapsed = self.started.running();
             if status.is_some() || elapsed >= self.timeout || must_stop()? {
                 return Ok(status);
             }

@@ -299,3 +299,31 @@ async fn spawn_errors_name_their_cause() {
     let error = spawner.spawn(unlogged).await.unwrap_err();
     assert!(matches!(error, SpawnError::Log { .. }), "{error:?}");
 }
+
+#[tokio::test]
+async fn a_launch_survives_the_terminals_signals() {
+    use std::os::unix::fs::PermissionsExt as _;
+    for signal in ["TERM", "STOP"] {
+        let dir = tempfile::tempdir().unwrap();
+        let launcher = dir.path().join("launcher");
+        let script = format!(
+            "#!/bin/sh\n[ -e \"$0.done\" ] || {{ : > \"$0.done\"; kill -{signal} $$; }}\nexec '{SUBJECT}' \"$@\"\n"
+        );
+        // Another test's child could inherit a descriptor that this process had open for writing.
+        let source = dir.path().join("source");
+        fs::write(&source, script).unwrap();
+        fs::set_permissions(&source, fs::Permissions::from_mode(0o755)).unwrap();
+        assert!(
+            Command::new("cp")
+                .args([&source, &launcher])
+                .status()
+                .unwrap()
+                .success()
+        );
+
+        let mut spec = spec(dir.path(), "/bin/true", &[]);
+        spec.launcher = launcher;
+        let process = Spawner::new().unwrap().spawn(spec).await.unwrap();
+        assert_eq!(process.exit().await, ExitStatus::Code(0), "{signal}");
+    }
+}

@@ -58,7 +58,10 @@ enum Kind {
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Deserialize)]
-#[serde(untagged)]
+#[serde(
+    untagged,
+    expecting = "a key or value must be a string or an integer of 64 bits"
+)]
 enum Scalar {
     Int(i64),
     Text(String),

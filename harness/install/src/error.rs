@@ -123,6 +123,14 @@ pub enum InstallError {
         "{path} crashes, so no cluster was started: {detail}. Run `{path} --version` to repeat the crash"
     )]
     Crashed { path: PathBuf, detail: String },
+    /// The machine did not let the binary state its version.
+    #[error("cannot run {path}: {problem} ({detail})")]
+    Machine {
+        path: PathBuf,
+        /// The problem and its remedy.
+        problem: String,
+        detail: String,
+    },
     /// The release or branch is older than any that gauntlet can judge.
     #[error(
         "etcd {version} is too old: gauntlet supports etcd {}.{} and later",

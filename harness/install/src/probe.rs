@@ -7,18 +7,31 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use checker::history::{ProcessEventKind, is_panic_line};
+use checker::history::{MachineProblem, ProcessEventKind, is_panic_line};
 use failpoints::process::Temporary;
+use nix::sys::resource::{Resource, getrlimit};
+use nix::sys::signal::Signal;
 use nix::unistd::{AccessFlags, eaccess};
 use ring::digest::{Context, SHA256};
 use semver::Version;
 
-use crate::command::CommandOutput;
+use crate::command::{CommandError, CommandOutput};
 use crate::error::IoContext;
 use crate::failure_cause::failure_cause;
 use crate::{InstallError, command};
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Go's runtime reserves over a gigabyte of address space at startup, and can crash without a message if it gets less.
+const ADDRESS_SPACE_MIN: u64 = 2 << 30;
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ProbeError {
+    #[error("cannot create a directory in {}: {source}", .parent.display())]
+    NoDirectory { parent: PathBuf, source: io::Error },
+    #[error(transparent)]
+    Command(#[from] CommandError),
+}
 
 /// Runs `binary --version` in an empty directory and reads the version it states.
 pub fn version_of(binary: &Path) -> Result<Version, InstallError> {
@@ -39,7 +52,21 @@ pub fn version_of(binary: &Path) -> Result<Version, InstallError> {
         detail,
     };
     let absolute = std::path::absolute(binary).io_context("find", &path)?;
-    let finished = run_isolated(&absolute, ["--version"]).map_err(not_etcd)?;
+    let of_machine = |problem: String, detail: String| InstallError::Machine {
+        path: path.clone(),
+        problem,
+        detail,
+    };
+    let finished = run_isolated(&absolute, ["--version"]).map_err(|error| {
+        let detail = error.to_string();
+        match (error, MachineProblem::in_own_error(&detail)) {
+            (ProbeError::NoDirectory { .. }, _) => {
+                of_machine("set TMPDIR to a writable directory".into(), detail)
+            }
+            (_, Some(problem)) => of_machine(problem.describe("gauntlet"), detail),
+            (_, None) => not_etcd(detail),
+        }
+    })?;
     if let Some(version) = stated_version(&finished.stdout) {
         return Ok(version);
     }
@@ -53,13 +80,30 @@ pub fn version_of(binary: &Path) -> Result<Version, InstallError> {
             code: status.code().unwrap_or_default(),
         },
     };
-    if end.has_crash_signal() || output().any(is_panic_line) {
-        let detail = format!("`--version` exited with {status}{separator}{cause}");
+    let has_crashed = end.has_crash_signal() || output().any(is_panic_line);
+    let detail = format!("`--version` exited with {status}{separator}{cause}");
+    let problem = if status.signal() == Some(Signal::SIGKILL as i32) {
+        Some(MachineProblem::Killed)
+    } else if has_crashed {
+        let logged = output().find_map(MachineProblem::in_log_line);
+        logged.or_else(|| has_little_address_space().then_some(MachineProblem::OutOfMemory))
+    } else {
+        None
+    };
+    if let Some(problem) = problem {
+        return Err(of_machine(problem.describe("the store"), detail));
+    }
+    if has_crashed {
         return Err(InstallError::Crashed { path, detail });
     }
     Err(not_etcd(format!(
         "`--version` exited with {status} and no `etcd Version:` line{separator}{cause}"
     )))
+}
+
+fn has_little_address_space() -> bool {
+    let mut limits = [Resource::RLIMIT_AS, Resource::RLIMIT_DATA].into_iter();
+    limits.any(|limit| getrlimit(limit).is_ok_and(|(soft, _)| soft < ADDRESS_SPACE_MIN))
 }
 
 /// The etcd version of the first file in `files` that is named `etcd` and is an etcd binary. Files with other names are
@@ -71,7 +115,8 @@ pub fn release_among(files: impl IntoIterator<Item = PathBuf>) -> Option<Version
 
 /// What a binary prints when it is run in an empty directory, such as its help. `binary` is an absolute path.
 pub fn output_of(binary: &Path, arguments: &[&str]) -> Result<String, String> {
-    let finished = run_isolated(binary, arguments.iter().copied())?;
+    let finished =
+        run_isolated(binary, arguments.iter().copied()).map_err(|error| error.to_string())?;
     Ok(format!("{}\n{}", finished.stdout, finished.stderr))
 }
 
@@ -79,10 +124,10 @@ pub fn output_of(binary: &Path, arguments: &[&str]) -> Result<String, String> {
 pub(crate) fn run_isolated<'a>(
     binary: &Path,
     arguments: impl IntoIterator<Item = &'a str>,
-) -> Result<CommandOutput, String> {
-    let dir = Temporary::create(tempfile::tempdir).map_err(|error| {
+) -> Result<CommandOutput, ProbeError> {
+    let dir = Temporary::create(tempfile::tempdir).map_err(|source| {
         let parent = std::env::temp_dir();
-        format!("cannot create a directory in {}: {error}", parent.display())
+        ProbeError::NoDirectory { parent, source }
     })?;
     let mut command = Command::new(binary);
     command
@@ -94,7 +139,7 @@ pub(crate) fn run_isolated<'a>(
     if let Some(search) = std::env::var_os("PATH") {
         command.env("PATH", search);
     }
-    command::run(&mut command, RESPONSE_TIMEOUT).map_err(|error| error.to_string())
+    Ok(command::run(&mut command, RESPONSE_TIMEOUT)?)
 }
 
 /// Returns the `etcdctl` in the same directory as an etcd binary.

@@ -21,6 +21,7 @@ mod inspect;
 mod ledger;
 mod list;
 mod model;
+mod panics;
 mod prune;
 #[cfg(test)]
 mod reference;
@@ -249,17 +250,16 @@ pub fn main() -> ExitCode {
         }
     };
     debug_log::init(cli.verbose);
-    // The panic hook has already printed the message and its location.
-    std::panic::catch_unwind(|| run_verb(cli.verb))
-        .unwrap_or_else(|_| exit_code(Exit::HarnessFault))
+    std::panic::catch_unwind(|| run_verb(cli.verb)).unwrap_or_else(|_| exit_code(panics::exit()))
 }
 
 fn run_verb(verb: Verb) -> ExitCode {
     if reproduce::git_bisect::applies() {
         signals::set_exit_code(reproduce::git_bisect::INTERRUPTED);
     }
-    // A member of the embedded store handles signals as etcd does.
+    // A member of the embedded store handles signals and panics as etcd does.
     if !matches!(verb, Verb::Store { .. }) {
+        panics::install_hook();
         signals::install_handlers();
     }
     let result = match verb {

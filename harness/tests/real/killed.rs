@@ -51,8 +51,10 @@ fn end_in_mid_run(signal: Signal) {
     let checked = gauntlet.call(&["check", "runs/latest"]);
     let printed = String::from_utf8_lossy(&checked.stdout).into_owned();
     assert_eq!(checked.status.code(), Some(2), "{printed}");
-    assert!(printed.contains("verdict: inconclusive"), "{printed}");
-    assert!(printed.contains("cut short"), "{printed}");
+    assert!(
+        printed.contains("verdict: inconclusive (the run was cut short)"),
+        "{printed}"
+    );
 }
 
 #[test]

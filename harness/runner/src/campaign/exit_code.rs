@@ -2,13 +2,14 @@
 
 use std::io::ErrorKind;
 
-use checker::history::{ReadError, limits};
+use checker::history::{MachineProblem, ReadError, limits};
 use checker::verdict::Exit;
 use failpoints::ports::PortError;
 use install::InstallError;
 
 use crate::cluster::MemberEnded;
 use crate::run::{Interrupted, StoreFailed};
+use crate::subject::SubjectError;
 use crate::system::output::BadDestination;
 use crate::system::usage::Usage;
 
@@ -25,14 +26,17 @@ pub fn store_error(exit: Exit, message: String) -> anyhow::Error {
     UnrecordedFailure { exit, message }.into()
 }
 
-/// Returns 64 for an error that the user can fix, 2 for an interruption, the verdict's code if the store failed, and
-/// 70 for anything else.
+/// Returns 64 for an error that the user can fix, 2 for an interruption or a limit of the machine, the verdict's code if
+/// the store failed, and 70 for anything else.
 pub fn exit_of(error: &anyhow::Error) -> Exit {
     if let Some(StoreFailed { exit, .. }) = error.downcast_ref() {
         return *exit;
     }
     if let Some(UnrecordedFailure { exit, .. }) = error.downcast_ref() {
         return *exit;
+    }
+    if error.chain().any(is_machine_problem) {
+        return Exit::Inconclusive;
     }
     let user = error.chain().any(|cause| {
         cause.is::<Usage>()
@@ -62,4 +66,12 @@ pub fn exit_of(error: &anyhow::Error) -> Exit {
     } else {
         Exit::HarnessFault
     }
+}
+
+fn is_machine_problem(cause: &(dyn std::error::Error + 'static)) -> bool {
+    cause
+        .downcast_ref()
+        .is_some_and(SubjectError::is_machine_problem)
+        || matches!(cause.downcast_ref(), Some(InstallError::Machine { .. }))
+        || MachineProblem::in_own_error(&cause.to_string()).is_some()
 }

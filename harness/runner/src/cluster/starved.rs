@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use failpoints::process::Handle;
+use failpoints::process::{Handle, Stopwatch};
 
 use super::{Cluster, usage};
 
@@ -19,7 +19,7 @@ const TICK: Duration = Duration::from_millis(50);
 
 /// A snapshot of each member's total time spent running and waiting for a CPU.
 pub struct Waits {
-    at: Instant,
+    stopwatch: Stopwatch,
     members: Vec<(String, Handle, CpuTimes)>,
 }
 
@@ -56,19 +56,25 @@ impl Cluster {
             }
         }
         Waits {
-            at: Instant::now(),
+            stopwatch: Stopwatch::start(),
             members,
         }
     }
 }
 
 impl Waits {
+    /// The members whose slowness since this snapshot proves nothing. After a suspension, that is all of them.
     pub fn starved(&self) -> Vec<String> {
-        let elapsed = self.at.elapsed();
+        let elapsed = self.stopwatch.running();
+        let was_suspended = self.was_suspended();
         let starved = self.members.iter().filter(|(_, process, before)| {
-            CpuTimes::of(process).is_starved_since(*before, elapsed)
+            was_suspended || CpuTimes::of(process).is_starved_since(*before, elapsed)
         });
         starved.map(|(name, ..)| name.clone()).collect()
+    }
+
+    pub(crate) fn was_suspended(&self) -> bool {
+        self.stopwatch.was_suspended()
     }
 
     pub(crate) fn is_starved(&self, member: &str) -> bool {
@@ -101,10 +107,10 @@ impl Waits {
         members.any(|(_, process, _)| process.waits_for_io())
     }
 
-    /// Whether the machine can explain a lack of progress: a member has been starved since this snapshot, or is
-    /// waiting for its disk now.
+    /// Whether the machine can explain a lack of progress: since this snapshot, gauntlet was suspended or a member was
+    /// starved, or a member is waiting for its disk now.
     pub(crate) fn blames_machine(&self) -> bool {
-        self.waits_for_io() || !self.starved().is_empty()
+        self.was_suspended() || self.waits_for_io() || !self.starved().is_empty()
     }
 }
 

@@ -15,6 +15,8 @@
 //! 5. `windows` groups the bad states, and asks for the states that show where a window begins and ends.
 //! 6. `losses` finds what the crash of each window must lose.
 //!
+//! A signal ends only the restarts of the sample. What they have found is still judged, narrowed and recorded.
+//!
 //! The result is one observation, from which the checker derives the verdict. `kept` saves one bad state, and
 //! `restart::demonstration` adds what shows its problem without gauntlet.
 //!
@@ -240,6 +242,7 @@ async fn explore(
     let restarter = Restarter::new(cluster, recordings, log, expectations);
     let mut results = Results::new();
     let searched = search(&restarter, &mut reader, plan, &mut results, on_progress).await;
+    record.was_interrupted = restarter.was_interrupted();
     count(&reader.timeline, &results, record);
     let timeline = &mut reader.timeline;
     let mut windows = windows::describe(timeline, &results, record);
@@ -284,12 +287,13 @@ async fn search(
     };
     let suspects = commits::suspects(&timeline.commits);
     if let Some(mut states) = focused {
-        add_missing(&mut states, suspects);
+        add_missing(&mut states, suspects.clone());
         // A run that restarts no state with data is inconclusive, and a build with the fix may have none like the window's.
         add_missing(&mut states, timeline.intact_state("m1"));
-        return restarter
-            .judge(timeline, states, results, 0, on_progress)
-            .await;
+        restarter
+            .judge_sample(timeline, states, results, 0, on_progress)
+            .await?;
+        return judge_remaining(restarter, timeline, suspects, results, on_progress).await;
     }
     let budget = plan.cluster.crash_states as usize;
     let later = budget / SECOND_CRASH_SHARE;
@@ -301,10 +305,14 @@ async fn search(
     };
     let mut first = sample::choose_first(timeline, budget - later - aimed.len());
     add_missing(&mut first, aimed);
-    add_missing(&mut first, suspects);
+    add_missing(&mut first, suspects.clone());
     restarter
-        .judge(timeline, first.clone(), results, later, on_progress)
+        .judge_sample(timeline, first.clone(), results, later, on_progress)
         .await?;
+    if restarter.was_interrupted() {
+        judge_remaining(restarter, timeline, suspects, results, on_progress).await?;
+        return narrow(restarter, timeline, results, on_progress).await;
+    }
 
     let members = timeline.processes.len();
     let good = first.iter().filter(|state| results[state].has_started());
@@ -317,15 +325,42 @@ async fn search(
         let _ = block_in_place(|| reader.add_recovery(&recovery, state));
     }
     let timeline = &reader.timeline;
-    let mut next = sample::choose(
+    let second = sample::choose(
         timeline,
         members,
         later.max(budget.saturating_sub(first.len())),
     );
+    restarter
+        .judge_sample(timeline, second, results, 0, on_progress)
+        .await?;
+    narrow(restarter, timeline, results, on_progress).await
+}
+
+/// Restarts the states after suspect commits that a signal has skipped. A wrong commit is identified by what its state serves.
+async fn judge_remaining(
+    restarter: &Restarter<'_>,
+    timeline: &Timeline,
+    mut suspects: Vec<State>,
+    results: &mut Results,
+    on_progress: OnProgress<'_>,
+) -> anyhow::Result<()> {
+    suspects.retain(|state| !results.contains_key(state));
+    restarter
+        .judge(timeline, suspects, results, 0, on_progress)
+        .await
+}
+
+/// Restarts the states that show where each window of bad states begins and ends.
+async fn narrow(
+    restarter: &Restarter<'_>,
+    timeline: &Timeline,
+    results: &mut Results,
+    on_progress: OnProgress<'_>,
+) -> anyhow::Result<()> {
     for _ in 0..NARROWING_ROUNDS {
-        next.extend(windows::states_at_edges(timeline, results));
+        let edges = windows::states_at_edges(timeline, results);
         restarter
-            .judge(timeline, std::mem::take(&mut next), results, 0, on_progress)
+            .judge(timeline, edges, results, 0, on_progress)
             .await?;
     }
     Ok(())
@@ -360,8 +395,8 @@ fn count(timeline: &Timeline, results: &Results, record: &mut CrashStates) {
     record.without_commits = timeline.commits.why_uncompared.into();
     record.renames = timeline.renames;
     record.shapes = count_shapes(timeline, timeline.states(0));
-    let tried = results.iter().filter(|(_, result)| result.was_tried());
-    record.restarted_shapes = count_shapes(timeline, tried.map(|(state, _)| *state));
+    let judged = results.iter().filter(|(_, result)| result.was_judged());
+    record.restarted_shapes = count_shapes(timeline, judged.map(|(state, _)| *state));
     if timeline.model == Metadata::Strict {
         record.missing_syncs = losses::missing_syncs(timeline).into_keys().collect();
     }
@@ -369,7 +404,7 @@ fn count(timeline: &Timeline, results: &Results, record: &mut CrashStates) {
         if let StateResult::Uncompared(reason) = result {
             record.add_uncompared(reason);
         }
-        if result.has_started() || result.is_bad() {
+        if result.was_judged() {
             record.restarted += 1;
             record.second_crashes +=
                 u64::from(timeline.processes[state.process].first_crash.is_some());

@@ -262,6 +262,9 @@ async fn find_doubt(
             ));
         }
     }
+    if waits.was_suspended() {
+        return Ok(Some("gauntlet was suspended meanwhile".into()));
+    }
     let recent = cluster.waits().await;
     tokio::time::sleep(STARVATION_SAMPLE).await;
     let is_slow = waits.blames_machine() || recent.blames_machine();

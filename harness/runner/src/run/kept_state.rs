@@ -6,6 +6,7 @@
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufWriter, Write as _};
 use std::path::Path;
+use std::sync::atomic::AtomicBool;
 
 use anyhow::Context as _;
 use checker::history::{
@@ -54,7 +55,7 @@ pub async fn restart_kept(
     progress: &Progress,
     archive: &Path,
 ) -> anyhow::Result<Driven<KeptResult>> {
-    let restart = async |admin: &Admin| restart_member(admin, archive).await;
+    let restart = async |admin: &Admin, _: &AtomicBool| restart_member(admin, archive).await;
     record_cluster(plan, options, progress, restart).await
 }
 

@@ -16,6 +16,7 @@ pub mod progress;
 pub mod run_dir;
 mod search_status;
 mod stored_revisions;
+mod suspensions;
 
 /// The files of a long run's sealed segments.
 pub mod segments {
@@ -25,6 +26,7 @@ pub mod segments {
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
@@ -44,6 +46,7 @@ pub(crate) use self::phases::{LiveRun, TrafficEnd, Workload, conduct};
 pub use self::planned_traffic::phases;
 #[doc(hidden)]
 pub use self::search_status::SearchStatus;
+use self::suspensions::SuspensionLog;
 use crate::BUILD;
 use crate::cluster::environment::Environment;
 use crate::cluster::sparse::make_sparse;
@@ -55,9 +58,12 @@ use crate::nemesis::Tally;
 use crate::run::progress::Progress;
 use crate::system::capacity::MEMBER_BYTES;
 pub use crate::system::runtime;
-use crate::system::signals;
 use crate::system::usage::usage;
+use crate::system::{deadline, signals};
 use crate::workload::admin::Admin;
+
+/// How long the crash states that were restarted before a signal may take to be judged. A second signal ends that.
+const WRAP_UP_LIMIT: Duration = Duration::from_secs(60);
 
 /// The settings of a run that are not part of its plan.
 #[derive(Clone, Debug)]
@@ -220,7 +226,9 @@ pub async fn record<T>(
     progress: &Progress,
     phases: impl AsyncFnOnce(&Admin) -> anyhow::Result<T>,
 ) -> anyhow::Result<Driven<T>> {
-    let work = async |admin: &Admin| drive(plan, admin, progress, phases).await;
+    let work = async |admin: &Admin, wraps_up: &AtomicBool| {
+        drive(plan, admin, progress, wraps_up, phases).await
+    };
     record_cluster(plan, options, progress, work).await
 }
 
@@ -233,19 +241,21 @@ pub async fn record_before(
     deadline: Instant,
 ) -> anyhow::Result<Driven<Tally>> {
     let own_phases = async |admin: &Admin| phases(plan, admin, progress).await;
-    let work = async |admin: &Admin| {
-        let driven = drive(plan, admin, progress, own_phases);
+    let work = async |admin: &Admin, wraps_up: &AtomicBool| {
+        let driven = drive(plan, admin, progress, wraps_up, own_phases);
         tokio::time::timeout_at(deadline.into(), driven).await?
     };
     record_cluster(plan, options, progress, work).await
 }
 
 /// Runs `work` on a cluster whose members have not been started, and records it in a new run directory.
+///
+/// A signal cancels `work`, unless it has set its flag to say that it notices the signal and wraps up by itself.
 async fn record_cluster<T>(
     plan: &Plan,
     options: &RunOptions,
     progress: &Progress,
-    work: impl AsyncFnOnce(&Admin) -> anyhow::Result<T>,
+    work: impl AsyncFnOnce(&Admin, &AtomicBool) -> anyhow::Result<T>,
 ) -> anyhow::Result<Driven<T>> {
     crate::judging::command::note_executed(plan);
     let _held = signals::held();
@@ -276,20 +286,25 @@ async fn record_cluster<T>(
     let wordings = plan.store.errors.clone();
     recorder.set_translator(move |outcome| dialect::wording::translate(&wordings, outcome));
     progress.now("starting members");
+    let mut suspensions = SuspensionLog::start();
+    let wraps_up = AtomicBool::new(false);
     let driven = async {
         let options = cluster_options(plan, options, &dir);
         let cluster = prepare_cluster(environment.clone(), options, recorder.clone()).await?;
         if plan.shifts_clocks() {
             cluster.enable_clocks();
         }
-        Box::pin(work(&Admin::new(cluster, recorder.clone()))).await
+        Box::pin(work(&Admin::new(cluster, recorder.clone()), &wraps_up)).await
     };
     let driven = tokio::select! {
         driven = driven => driven,
         reason = recorder.failed() => Err(anyhow::anyhow!(reason)),
         alarm = environment.wait_for_alarm() => Err(Interrupted { signal: alarm.description(), dir: dir.clone() }.into()),
-        signal = signals::ended() => Err(Interrupted { signal, dir: dir.clone() }.into()),
+        gone = suspensions.follow(&recorder) => Err(gone.into()),
+        signal = interruption(&wraps_up) => Err(Interrupted { signal, dir: dir.clone() }.into()),
     };
+    // The writer reports its own failure.
+    let _ = suspensions.catch_up(&recorder).await;
     close_environment(environment).await;
     cluster::compact_logs(&dir);
     let operations = recorder.operations();
@@ -319,6 +334,15 @@ async fn record_cluster<T>(
     }
 }
 
+/// Waits until a run must be cancelled, and returns the name of the signal.
+async fn interruption(wraps_up: &AtomicBool) -> &'static str {
+    let signal = signals::ended().await;
+    if signal != deadline::NAME && wraps_up.load(Ordering::Relaxed) {
+        tokio::time::sleep(WRAP_UP_LIMIT).await;
+    }
+    signal
+}
+
 fn cluster_options(plan: &Plan, options: &RunOptions, dir: &Path) -> cluster::Options {
     cluster::Options {
         program: options.program.clone(),
@@ -345,6 +369,7 @@ async fn drive<T>(
     plan: &Plan,
     admin: &Admin,
     progress: &Progress,
+    wraps_up: &AtomicBool,
     phases: impl AsyncFnOnce(&Admin) -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
     let cluster = admin.cluster();
@@ -365,6 +390,7 @@ async fn drive<T>(
     let result = result?;
     cluster.record_fatal_lines().await?;
     stored_revisions::record(cluster, admin.recorder()).await?;
+    wraps_up.store(true, Ordering::Relaxed);
     crash::check(admin, plan, &cluster.options().dir, &|text| {
         progress.now(text)
     })

@@ -67,6 +67,11 @@ impl SubjectError {
         }
     }
 
+    /// Whether the machine did not let the store's binary state its version.
+    pub fn is_machine_problem(&self) -> bool {
+        matches!(self, Self::Install(InstallError::Machine { .. }))
+    }
+
     /// Whether the store's binary crashed when it was asked for its version.
     pub fn is_crash(&self) -> bool {
         matches!(self, Self::Install(InstallError::Crashed { .. }))

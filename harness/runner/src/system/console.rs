@@ -71,6 +71,12 @@ pub fn causes(error: &anyhow::Error) -> String {
             message = format!("{message}: {cause}");
         }
     }
+    if let Some(problem) = checker::history::MachineProblem::in_own_error(&message) {
+        let remedy = problem.describe("gauntlet");
+        if !message.contains(&remedy) {
+            message = format!("{message}; {remedy}");
+        }
+    }
     message
 }
 

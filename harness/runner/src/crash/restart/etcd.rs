@@ -10,6 +10,7 @@ use checker::history::{CrashProblem, MaintenanceRequest, Request, Uncompared};
 use checker::verdict::FindingKind;
 use client::rpc::Session;
 use datadir::{Database, Meta, WalWriter, wal_files};
+use failpoints::process::Stopwatch;
 
 use super::{LIMIT, POLL, Restarted, Restarter, StateResult, problem};
 use crate::cluster::LoneMember;
@@ -228,6 +229,20 @@ impl Restarter<'_> {
 
     /// What a member that never crashed serves at these indexes. Ends at the first that it does not reach.
     pub(super) async fn read_reference(
+        &self,
+        name: &str,
+        indexes: &BTreeSet<u64>,
+    ) -> anyhow::Result<Reference> {
+        let stopwatch = Stopwatch::start();
+        let reference = self.read_reference_once(name, indexes).await?;
+        // A whole batch of states depends on it, which is too many for their own second attempts.
+        if reference.failure.is_some() && stopwatch.was_suspended() {
+            return self.read_reference_once(name, indexes).await;
+        }
+        Ok(reference)
+    }
+
+    async fn read_reference_once(
         &self,
         name: &str,
         indexes: &BTreeSet<u64>,

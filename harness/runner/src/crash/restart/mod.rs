@@ -5,7 +5,7 @@
 //!
 //! * A state is good only if the member served, and all that it served was compared. Any other ending is bad or has a
 //!   [reason](Uncompared), and the checker decides which reasons allow a pass.
-//! * A state is restarted a second time, on its own, only if the machine or another restart may have spoilt the first.
+//! * A state is restarted a second time, on its own, only if the machine, a suspension or another restart may have spoilt the first.
 //! * A member is blamed only if its [control](Restarter::control) starts.
 //!
 //! A state does not prevent a pass if its member had no data yet or had been removed. Nor does a state of another store
@@ -27,6 +27,7 @@ use std::time::Duration;
 
 use checker::history::{CrashProblem, MachineProblem, Uncompared};
 use checker::verdict::FindingKind;
+use failpoints::process::Stopwatch;
 use futures_util::stream::iter;
 use futures_util::{StreamExt as _, TryFutureExt as _, TryStreamExt as _};
 use tempfile::TempDir;
@@ -41,6 +42,7 @@ use super::served::Served;
 use super::timeline::{State, Timeline};
 use super::{OnProgress, Results};
 use crate::cluster::{Cluster, LoneMember, LoneSetup, RecordedProcess, Recordings};
+use crate::system::signals;
 
 /// How long a restarted member may take to serve.
 pub(super) const LIMIT: Duration = Duration::from_secs(20);
@@ -73,9 +75,9 @@ impl StateResult {
         }
     }
 
-    /// Whether a member was started on the state.
-    pub(super) fn was_tried(&self) -> bool {
-        *self != Self::Uncompared(Uncompared::NotTried)
+    /// Whether the restart says anything about the state.
+    pub(super) fn was_judged(&self) -> bool {
+        self.has_started() || self.is_bad()
     }
 
     pub(super) fn is_bad(&self) -> bool {
@@ -83,10 +85,12 @@ impl StateResult {
     }
 
     fn deserves_retry(&self) -> bool {
-        use Uncompared::{Machine, NoReference, ReadTooLate, Unreadable};
+        use Uncompared::{Machine, NoReference, ReadTooLate, Suspended, Unreadable};
         matches!(
             self,
-            Self::Uncompared(Machine { .. } | NoReference | ReadTooLate | Unreadable { .. })
+            Self::Uncompared(
+                Machine { .. } | NoReference | ReadTooLate | Suspended | Unreadable { .. }
+            )
         )
     }
 
@@ -132,6 +136,15 @@ pub(super) struct Restarter<'a> {
     timeouts: AtomicUsize,
     /// Whether members have competed for a port, as they do if a wrapper adds a fixed one.
     shares_port: AtomicBool,
+    was_interrupted: AtomicBool,
+}
+
+/// What a signal does to the states of a batch that have not been started yet.
+#[derive(Clone, Copy)]
+enum OnSignal {
+    Skip,
+    /// They are needed to judge what has been found.
+    Continue,
 }
 
 /// Whether members are restarted as etcd, with a stand-in leader. That depends on their files, not on how the store
@@ -157,6 +170,7 @@ impl<'a> Restarter<'a> {
             is_demonstration: false,
             timeouts: AtomicUsize::new(0),
             shares_port: AtomicBool::new(false),
+            was_interrupted: AtomicBool::new(false),
         }
     }
 
@@ -164,10 +178,55 @@ impl<'a> Restarter<'a> {
     pub(super) async fn judge(
         &self,
         timeline: &Timeline,
+        states: Vec<State>,
+        results: &mut Results,
+        later: usize,
+        on_progress: OnProgress<'_>,
+    ) -> anyhow::Result<()> {
+        self.judge_batch(
+            timeline,
+            states,
+            results,
+            later,
+            on_progress,
+            OnSignal::Continue,
+        )
+        .await
+    }
+
+    /// Like [`Self::judge`], but starts no further state after a signal. Those states get no result.
+    pub(super) async fn judge_sample(
+        &self,
+        timeline: &Timeline,
+        states: Vec<State>,
+        results: &mut Results,
+        later: usize,
+        on_progress: OnProgress<'_>,
+    ) -> anyhow::Result<()> {
+        self.judge_batch(
+            timeline,
+            states,
+            results,
+            later,
+            on_progress,
+            OnSignal::Skip,
+        )
+        .await
+    }
+
+    /// Whether states were skipped because of a signal.
+    pub(super) fn was_interrupted(&self) -> bool {
+        self.was_interrupted.load(Ordering::Relaxed)
+    }
+
+    async fn judge_batch(
+        &self,
+        timeline: &Timeline,
         mut states: Vec<State>,
         results: &mut Results,
         later: usize,
         on_progress: OnProgress<'_>,
+        on_signal: OnSignal,
     ) -> anyhow::Result<()> {
         let total = results.len() + states.len() + later;
         let finished = AtomicUsize::new(results.len());
@@ -198,7 +257,7 @@ impl<'a> Restarter<'a> {
         };
         for width in [self.width(), 1] {
             let done = self
-                .for_each_state(timeline, states, width, &restart)
+                .for_each_state(timeline, states, width, on_signal, &restart)
                 .await?;
             states = done.iter().map(|(state, _)| *state).collect();
             let named = done
@@ -243,6 +302,7 @@ impl<'a> Restarter<'a> {
         timeline: &Timeline,
         states: Vec<State>,
         width: usize,
+        on_signal: OnSignal,
         work: impl Fn(State, TempDir) -> F,
     ) -> anyhow::Result<Vec<(State, T)>> {
         let (sender, exported) = tokio::sync::mpsc::channel(1);
@@ -250,7 +310,15 @@ impl<'a> Restarter<'a> {
         let export = tokio::task::spawn_blocking(move || {
             exporter.run(|state, dir| sender.blocking_send((state, dir)).is_ok())
         });
+        let interruption = async {
+            match on_signal {
+                OnSignal::Skip => signals::ended().await,
+                OnSignal::Continue => std::future::pending().await,
+            };
+            self.was_interrupted.store(true, Ordering::Relaxed);
+        };
         let works = ReceiverStream::new(exported)
+            .take_until(interruption)
             .map(|(state, dir)| work(state, dir).map_ok(move |done| (state, done)));
         let done = works.buffer_unordered(width).try_collect().await?;
         export.await??;
@@ -275,6 +343,7 @@ impl<'a> Restarter<'a> {
         promised: Promised,
         continues: bool,
     ) -> anyhow::Result<Restarted> {
+        let stopwatch = Stopwatch::start();
         let mut restarted = Restarted::default();
         let found = self
             .is_etcd
@@ -300,6 +369,13 @@ impl<'a> Restarter<'a> {
         };
         restarted.result = self.supervise(&member, read).await.unwrap_or_else(Some);
         self.cluster.end_alone(member).await;
+        // The member has gone on without its leader and its client, and waits for it may have been cut short.
+        if stopwatch.was_suspended() {
+            return Ok(Restarted {
+                result: Some(StateResult::Uncompared(Uncompared::Suspended)),
+                ..Restarted::default()
+            });
+        }
         Ok(restarted)
     }
 
@@ -345,11 +421,13 @@ impl<'a> Restarter<'a> {
         work: impl Future<Output = anyhow::Result<T>>,
     ) -> Result<T, StateResult> {
         let limit = LIMIT + self.cluster.time_allowance();
+        let stopwatch = Stopwatch::start();
         let error = tokio::select! {
             _ = member.process.exit() => String::new(),
             done = tokio::time::timeout(limit, work) => match done {
                 Ok(Ok(done)) => return Ok(done),
                 Ok(Err(error)) => format!("{error:.100}"),
+                Err(_) if stopwatch.was_suspended() => return Err(StateResult::Uncompared(Uncompared::Suspended)),
                 Err(_) => return Err(self.explain_timeout(member, limit).await),
             },
         };
@@ -425,9 +503,13 @@ impl<'a> Restarter<'a> {
         states: Vec<State>,
     ) -> anyhow::Result<BTreeMap<State, RecordedProcess>> {
         let recorded = self
-            .for_each_state(timeline, states, self.width(), |state, dir| {
-                self.record_recovery(timeline.member(state), dir)
-            })
+            .for_each_state(
+                timeline,
+                states,
+                self.width(),
+                OnSignal::Skip,
+                |state, dir| self.record_recovery(timeline.member(state), dir),
+            )
             .await?;
         Ok(recorded
             .into_iter()

@@ -66,7 +66,8 @@ pub async fn ask_liveness(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
             }
         }
         let (at, members) = (admin.recorder().clock().now(), waits.starved());
-        if !members.is_empty() {
+        // A suspension has its own record.
+        if !members.is_empty() && !waits.was_suspended() {
             let starved = ObservationRecord::Starved { at, members };
             admin.recorder().observe(starved).await?;
         }
