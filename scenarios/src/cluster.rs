@@ -205,6 +205,9 @@ impl ClusterPlan {
     }
 }
 
+/// The initial number of members that a scenario or the command line can ask for.
+pub(crate) const MEMBERS: std::ops::RangeInclusive<u64> = 1..=7;
+
 pub(crate) fn members(members: u32) -> Result<(), String> {
     match members {
         1..=ClusterPlan::MEMBERS_MAX => Ok(()),
@@ -264,6 +267,7 @@ fn variable(variable: &str) -> Result<(), String> {
 }
 
 pub(crate) fn read(mut f: Fields<'_, '_>, overrides: &Overrides) -> ClusterPlan {
+    f.note_bounds("members", Unit::Count, MEMBERS, None);
     let choices = f.take("members").map(|field| members_of(&field));
     let members = choices.unwrap_or(Dist::Fixed(3));
     let members = f.draft.draw("cluster.members", &members, Unit::Count) as u32;
@@ -271,7 +275,7 @@ pub(crate) fn read(mut f: Fields<'_, '_>, overrides: &Overrides) -> ClusterPlan 
     let snapshot_count = f.count("snapshot_count", 1..=1_000_000, usual);
     let (heartbeat_ms, election_ms) = timing(&mut f);
     let plan = ClusterPlan {
-        members: overrides.members.unwrap_or(members),
+        members: overrides.member_count().unwrap_or(members),
         tls: tls(&mut f),
         peer_proxies: f.boolean("peer_proxies", false),
         client_proxies: f.boolean("client_proxies", false),
@@ -335,7 +339,7 @@ fn listeners_of(field: &Field<'_>) -> Vec<ListenerKind> {
 
 fn members_of(field: &Field<'_>) -> Dist {
     const ALLOWED: &str = "1 to 7, or an array of these to choose from";
-    let allowed = |draw: &Dist| matches!(draw, Dist::Fixed(1..=7));
+    let allowed = |draw: &Dist| matches!(draw, Dist::Fixed(members) if MEMBERS.contains(members));
     match field.numbers(ALLOWED) {
         Some(choices) if choices.iter().all(allowed) => return Dist::any_of(choices),
         Some(_) => field.problem(format!("allowed: {ALLOWED}")),
@@ -347,6 +351,10 @@ fn members_of(field: &Field<'_>) -> Dist {
 /// Reads the heartbeat interval and election timeout. If the file sets neither, samples both.
 fn timing(f: &mut Fields<'_, '_>) -> (u64, u64) {
     let given = ["heartbeat", "election"].map(|name| f.take(name).is_some());
+    let stated = (
+        f.millis("heartbeat", 5 * MS..=10 * SECOND, 100 * MS),
+        f.millis("election", 50 * MS..=50 * SECOND, SECOND),
+    );
     if given == [false, false] {
         let (heartbeat, election) = *f.draft.pick(&TIMINGS);
         f.note("heartbeat_ms", &heartbeat.to_string());
@@ -356,11 +364,7 @@ fn timing(f: &mut Fields<'_, '_>) -> (u64, u64) {
     if given != [true, true] {
         f.problem(r#""heartbeat" and "election" go together: set both or neither"#);
     }
-    let heartbeat = f.millis("heartbeat", 5 * MS..=10 * SECOND, 100 * MS);
-    (
-        heartbeat,
-        f.millis("election", 50 * MS..=50 * SECOND, SECOND),
-    )
+    stated
 }
 
 /// Reads the members' flags. If an element is an array, one flag is sampled from it; an empty string means no flag.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::bounds::FieldBounds;
 use crate::draw::{Dist, Unit};
 use crate::error::{At, Flaw, Place, Problem};
 use crate::steps::TargetScope;
@@ -13,6 +14,8 @@ pub(crate) struct Draft {
     pub(crate) seed: u64,
     pub(crate) stream: Stream,
     pub(crate) drawn: Vec<(String, String)>,
+    /// The bounds of the numbers that have been read. `None` if no `--set` needs them.
+    pub(crate) bounds: Option<Vec<FieldBounds>>,
     pub(crate) cast: TargetScope,
     pub(crate) step: usize,
     /// The number of steps that can still be added to this round before it reaches its limit.
@@ -46,6 +49,7 @@ impl Draft {
             seed,
             stream: Stream::new(seed, "cluster"),
             drawn: Vec::new(),
+            bounds: None,
             cast: TargetScope::default(),
             step: 0,
             room: 0,

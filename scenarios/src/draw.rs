@@ -80,6 +80,25 @@ impl Unit {
         }
     }
 
+    /// The inverse of [`Self::scaled`].
+    pub(crate) fn unscaled(self, value: u64) -> u64 {
+        match self {
+            Self::Count | Self::Micros => value,
+            Self::Millis => value.saturating_mul(MS),
+            Self::Seconds => value.saturating_mul(SECOND),
+        }
+    }
+
+    /// What a field's name in the plan adds to its name in the file.
+    pub(crate) fn suffix(self) -> &'static str {
+        match self {
+            Self::Count => "",
+            Self::Micros => "_us",
+            Self::Millis => "_ms",
+            Self::Seconds => "_s",
+        }
+    }
+
     pub(crate) fn examples(self) -> &'static str {
         match self {
             Self::Count => r#"3, "2..4" or [50, 100]"#,

@@ -160,13 +160,9 @@ impl<'t> Field<'t> {
     pub(crate) fn draw(&self, unit: Unit, bounds: RangeInclusive<u64>) -> Option<Dist> {
         let draw = self.draw_unbounded(unit)?;
         let (least, most) = draw.bounds();
-        let (low, high) = bounds.into_inner();
-        if least < low || most > high {
-            let wrong = if least < low { least } else { most };
-            let (wrong, low, high) = (unit.show(wrong), unit.show(low), unit.show(high));
-            self.problem(format!(
-                "{wrong} is out of bounds; allowed: {low} to {high}"
-            ));
+        let check = |value| crate::bounds::check(value, unit, &bounds);
+        if let Err(message) = check(least).and(check(most)) {
+            self.problem(message);
             return None;
         }
         Some(draw)

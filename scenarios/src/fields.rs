@@ -2,6 +2,7 @@
 
 use std::ops::RangeInclusive;
 
+use crate::bounds::FieldBounds;
 use crate::draft::Draft;
 use crate::draw::{Dist, Unit};
 use crate::field::{Field, Table};
@@ -161,12 +162,44 @@ impl<'t, 'd> Fields<'t, 'd> {
         bounds: RangeInclusive<u64>,
         or: impl Into<IfMissing>,
     ) -> Dist {
+        self.draw_as(name, &format!("{name}{}", unit.suffix()), unit, bounds, or)
+    }
+
+    /// Like [`Self::draw`], for a field whose name in the plan is `noted`.
+    fn draw_as(
+        &mut self,
+        name: &'static str,
+        noted: &str,
+        unit: Unit,
+        bounds: RangeInclusive<u64>,
+        or: impl Into<IfMissing>,
+    ) -> Dist {
         let (field, default) = match or.into() {
             IfMissing::Else(default) => (self.take(name), default),
             IfMissing::Missing(why) => (self.require(name, why), Dist::Fixed(*bounds.start())),
         };
+        let fixed_default = default.is_fixed().then(|| default.bounds().0);
+        self.note_bounds(noted, unit, bounds.clone(), fixed_default);
         let draw = field.and_then(|field| field.draw(unit, bounds));
         draw.unwrap_or(default)
+    }
+
+    /// Makes `--set` respect the bounds of the plan's field `noted`. The accessors for numbers do this themselves.
+    pub(crate) fn note_bounds(
+        &mut self,
+        noted: &str,
+        unit: Unit,
+        bounds: RangeInclusive<u64>,
+        default: Option<u64>,
+    ) {
+        if let Some(noted_bounds) = &mut self.draft.bounds {
+            noted_bounds.push(FieldBounds {
+                path: format!("{}{noted}", self.path),
+                unit,
+                bounds,
+                default,
+            });
+        }
     }
 
     /// Reads a numeric or time field and samples a value from it. The plan records the sample under the name `noted`.
@@ -178,7 +211,7 @@ impl<'t, 'd> Fields<'t, 'd> {
         bounds: RangeInclusive<u64>,
         or: impl Into<IfMissing>,
     ) -> u64 {
-        let draw = self.draw(name, unit, bounds, or);
+        let draw = self.draw_as(name, noted, unit, bounds, or);
         let path = format!("{}{noted}", self.path);
         self.draft.draw(path, &draw, unit)
     }

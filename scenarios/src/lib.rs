@@ -63,6 +63,7 @@
 #![forbid(unsafe_code)]
 
 mod avoid;
+mod bounds;
 pub mod bugs;
 mod check;
 mod clients;

@@ -2,11 +2,14 @@
 
 use toml::Value;
 
+use crate::bounds::{self, FieldBounds};
+use crate::draw::Unit;
 use crate::error::Error;
 use crate::names::suggest;
 use crate::plan::Plan;
 use crate::scenario::Overrides;
 use crate::stores::flags;
+use crate::{cluster, traffic};
 
 /// Fields that identify the plan and cannot be overridden.
 const FIXED: [&str; 13] = [
@@ -25,11 +28,29 @@ const FIXED: [&str; 13] = [
     "more_rounds",
 ];
 
+/// Checks the flags that stand for a field of the scenario against that field's bounds.
+pub(crate) fn check_flags(overrides: &Overrides) -> Result<(), Error> {
+    let reject = |flag: &str, message| Error::Plan(vec![format!("{flag}: {message}")]);
+    if let Some(members) = overrides.members {
+        bounds::check(members.into(), Unit::Count, &cluster::MEMBERS)
+            .map_err(|message| reject("--members", message))?;
+    }
+    if let Some(members) = overrides.store_members {
+        cluster::members(members).map_err(|message| reject("the store", message))?;
+    }
+    if let Some(time_ms) = overrides.time_ms {
+        bounds::check(Unit::Millis.unscaled(time_ms), Unit::Millis, &traffic::TIME)
+            .map_err(|message| reject("--for", message))?;
+    }
+    Ok(())
+}
+
 /// `edits` are the `--set` flags that have already been applied to the scenario. They are only noted.
 pub(crate) fn apply(
     mut plan: Plan,
     overrides: &Overrides,
     edits: &[(String, String)],
+    bounds: &[FieldBounds],
 ) -> Result<Plan, Error> {
     let mut given = edits.to_vec();
     given.extend(
@@ -39,7 +60,7 @@ pub(crate) fn apply(
     );
     given.extend(
         overrides
-            .members
+            .member_count()
             .map(|n| ("cluster.members".to_string(), n.to_string())),
     );
     if let Some(tls) = overrides.tls {
@@ -53,11 +74,14 @@ pub(crate) fn apply(
         given.push(("cluster.flags".into(), flag.clone()));
     }
     for (path, text) in overrides.set.iter().filter(|set| !edits.contains(set)) {
-        plan = set(&plan, path, text).map_err(|message| Error::Set {
+        let changed = set(&plan, path, text).map_err(|message| Error::Set {
             path: path.clone(),
             value: text.clone(),
             message,
         })?;
+        check_bounds(&plan, &changed, bounds)
+            .map_err(|message| Error::Plan(vec![format!("--set {path}={text}: {message}")]))?;
+        plan = changed;
         given.push((path.clone(), text.clone()));
     }
     for (path, value) in given {
@@ -66,6 +90,15 @@ pub(crate) fn apply(
         plan.drawn.push((path, format!("{value} (given)")));
     }
     Ok(plan)
+}
+
+fn check_bounds(before: &Plan, after: &Plan, bounds: &[FieldBounds]) -> Result<(), String> {
+    let to_value = |plan: &Plan| Value::try_from(plan).map_err(|error| error.to_string());
+    let before = to_value(before)?;
+    let after = to_value(after)?;
+    bounds
+        .iter()
+        .try_for_each(|field| field.check_change(&before, &after))
 }
 
 pub(crate) fn set(plan: &Plan, path: &str, text: &str) -> Result<Plan, String> {

@@ -122,7 +122,7 @@ pub struct Planted {
 
 /// The mechanism by which a bug is planted in a member.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(untagged)]
+#[serde(untagged, expecting = "expected `flag`, or `skip` and its settings")]
 pub enum PlantedBy {
     /// The bug is enabled by this flag of the embedded store.
     Flag { flag: String },

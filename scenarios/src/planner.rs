@@ -29,10 +29,7 @@ const ONE_ROUND_MS_MAX: u64 = 3_600_000;
 /// Generates a scenario's plan. The same seed and overrides give the same plan, byte for byte.
 /// Fails with [`Error::Set`] if an override is invalid, or [`Error::Plan`] if the overridden plan cannot be run.
 pub fn plan(scenario: &Scenario, seed: u64, overrides: &Overrides) -> Result<Plan, Error> {
-    if let Some(members) = overrides.members {
-        cluster::members(members)
-            .map_err(|message| Error::Plan(vec![format!("--members: {message}")]))?;
-    }
+    overrides::check_flags(overrides)?;
     // The runner applies the choices, since they depend on the store.
     if overrides.set.iter().any(|(path, _)| path == CHOICES) && Combination::of(scenario).is_some()
     {
@@ -118,7 +115,8 @@ fn generate(
     if !drawn.draft.flaws.is_empty() {
         return Err(check::refuse(&drawn.plan, &drawn.draft.flaws));
     }
-    let mut plan = overrides::apply(drawn.plan, overrides, edits)?;
+    let bounds = drawn.draft.bounds.unwrap_or_default();
+    let mut plan = overrides::apply(drawn.plan, overrides, edits, &bounds)?;
     if drawn.draft.has_more_rounds {
         plan.more_rounds = Some(MoreRounds::new(
             text,
@@ -251,6 +249,7 @@ pub(crate) struct GeneratedPlan {
 impl GeneratedPlan {
     pub(crate) fn new(root: &Table<'_>, seed: u64, overrides: &Overrides) -> Self {
         let mut draft = Draft::new(seed);
+        draft.bounds = (!overrides.set.is_empty()).then(Vec::new);
         let mut f = Fields::new(root.clone(), "", &mut draft);
         let name = f.require("name", "");
         if let Some(name) = &name {

@@ -36,6 +36,8 @@ pub struct Overrides {
     /// `--for`: traffic time, in milliseconds.
     pub time_ms: Option<u64>,
     pub members: Option<u32>,
+    /// The number of members of a store that has its own, such as a running cluster. It may exceed a scenario's bound.
+    pub store_members: Option<u32>,
     /// `--etcd-arg`: further flags of every member.
     pub etcd_args: Vec<String>,
     pub tls: Option<bool>,
@@ -48,4 +50,10 @@ pub struct Overrides {
     ///
     /// If the plan has no such field, or one of another type, the field of the scenario is set before sampling.
     pub set: Vec<(String, String)>,
+}
+
+impl Overrides {
+    pub(crate) fn member_count(&self) -> Option<u32> {
+        self.members.or(self.store_members)
+    }
 }

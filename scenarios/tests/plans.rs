@@ -152,6 +152,66 @@ fn invalid_overrides_are_rejected() {
 }
 
 #[test]
+fn overrides_have_the_bounds_of_a_file() {
+    set_refused(
+        "traffic.value_bytes",
+        "4000000000",
+        "--set traffic.value_bytes=4000000000: 4000000000 is out of bounds; allowed: 0 to 1048576",
+    );
+    set_refused(
+        "cluster.heartbeat_ms",
+        "0",
+        "--set cluster.heartbeat_ms=0: 0 us is out of bounds; allowed: 5 ms to 10 s",
+    );
+    let too_long = Overrides {
+        time_ms: Some(169 * 3_600_000),
+        ..Overrides::default()
+    };
+    let error = plan(&find("steady").unwrap(), 7, &too_long).unwrap_err();
+    assert!(error.to_string().starts_with("--for: "), "{error}");
+}
+
+/// The path of each integer in a plan. Of a list other than `steps`, only the first element counts.
+fn integer_paths(value: &toml::Value, path: &str, paths: &mut Vec<String>) {
+    match value {
+        toml::Value::Integer(_) => paths.push(path[1..].to_owned()),
+        toml::Value::Table(table) => {
+            for (key, value) in table {
+                integer_paths(value, &format!("{path}.{key}"), paths);
+            }
+        }
+        toml::Value::Array(array) => {
+            let count = if path == ".steps" { array.len() } else { 1 };
+            for (number, value) in (1..).zip(array.iter().take(count)) {
+                integer_paths(value, &format!("{path}.{number}"), paths);
+            }
+        }
+        _ => {}
+    }
+}
+
+#[test]
+fn no_size_or_time_of_a_plan_can_be_set_without_bound() {
+    let scenario = everything();
+    let mut paths = Vec::new();
+    let value = toml::Value::try_from(drawn(&scenario, 7)).unwrap();
+    integer_paths(&value, "", &mut paths);
+    assert!(paths.len() > 50, "{paths:?}");
+    let is_accepted = |path: &String| {
+        [u64::from(u32::MAX), 1 << 62].iter().any(|huge| {
+            let overrides = Overrides {
+                set: vec![(path.clone(), huge.to_string())],
+                ..Overrides::default()
+            };
+            let may_have_32_bits = path.ends_with(".id") || path.ends_with(".bytes_per_second");
+            (*huge > 1 << 32 || !may_have_32_bits) && plan(&scenario, 7, &overrides).is_ok()
+        })
+    };
+    paths.retain(is_accepted);
+    assert_eq!(paths, [""; 0]);
+}
+
+#[test]
 fn members_can_be_overridden_where_the_scenario_allows() {
     let members = |name, members| {
         let overrides = Overrides {
@@ -170,9 +230,14 @@ fn members_can_be_overridden_where_the_scenario_allows() {
     );
     assert_eq!(
         members("steady", 0).unwrap_err().to_string(),
-        "--members: 0 members; allowed: 1 to 64"
+        "--members: 0 is out of bounds; allowed: 1 to 7"
     );
-    let twelve = members("random-kills", 12).unwrap();
+    assert!(members("steady", 8).is_err());
+    let of_store = Overrides {
+        store_members: Some(12),
+        ..Overrides::default()
+    };
+    let twelve = plan(&find("random-kills").unwrap(), 7, &of_store).unwrap();
     assert_eq!(twelve.traffic.clients.last().unwrap().member, "m12");
     assert_eq!(
         members("auth-stale-permissions", 1)

@@ -433,6 +433,7 @@ impl Args {
         Overrides {
             time_ms: self.time.map(millis),
             members: self.members,
+            store_members: None,
             etcd_args: self.etcd.etcd_args.clone(),
             set: self
                 .crash_states

@@ -127,6 +127,9 @@ impl Default for Profile {
     }
 }
 
+/// The time of the traffic that a scenario or the command line can ask for.
+pub(crate) const TIME: std::ops::RangeInclusive<u64> = 0..=168 * HOUR;
+
 pub(crate) fn read(
     mut f: Fields<'_, '_>,
     auth: Option<&AuthPlan>,
@@ -138,7 +141,7 @@ pub(crate) fn read(
         let known = PROFILES.map(|name| (name, name));
         profile(field.word("profile", &known)?)
     });
-    let time_ms = f.millis("time", 0..=168 * HOUR, Dist::Range(2 * SECOND, 3 * SECOND));
+    let time_ms = f.millis("time", TIME, Dist::Range(2 * SECOND, 3 * SECOND));
     let request_timeout_ms = f.millis("request_timeout", 10 * MS..=HOUR, SECOND);
     let clients = f.number(
         "clients",

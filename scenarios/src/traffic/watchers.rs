@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::draw::{Dist, HOUR, MS, Unit};
+use crate::field::Table;
 use crate::fields::Fields;
 use crate::stream::Stream;
 
@@ -150,6 +151,12 @@ pub(super) fn read(
     clients: u32,
     has_auth: bool,
 ) -> Vec<WatcherPlan> {
+    // This notes the bounds of all watchers, including those of a profile.
+    let no_fields = Table {
+        content: None,
+        ..f.table.clone()
+    };
+    WatcherGroup::read(f.of(no_fields, "traffic.watchers.*."));
     let groups = match f.take("watchers") {
         Some(field) => {
             let tables = field.tables("traffic.watchers", "watchers ").into_iter();
@@ -220,9 +227,8 @@ impl WatcherGroup {
             together: f.draw("together", Unit::Count, 1..=TOGETHER_MAX, 1),
             readers: f.draw("readers", Unit::Count, 0..=READERS_MAX, 0),
             user: f.optional("user"),
-            stagger: f
-                .take("stagger")
-                .and_then(|field| field.draw(time, MS..=HOUR)),
+            stagger: Some(f.draw("stagger", time, MS..=HOUR, 0))
+                .filter(|time| *time != Dist::Fixed(0)),
         };
         if group.stagger.is_some() && matches!(group.together, Dist::Fixed(1)) {
             f.problem("stagger needs several watches on a stream; set together to 2 or more");
