@@ -19,6 +19,9 @@ inputs:
   workload:
     description: The workloads for those nemeses, separated by commas. By default all.
     default: ""
+  allow-reduced:
+    description: If true, the job can pass although the runner denies something that it needs, such as ptrace or root (docs/ci.md).
+    default: "false"
   install-only:
     description: If true, only puts gauntlet on the PATH, for later steps such as `gauntlet test`.
     default: "false"
@@ -82,6 +85,7 @@ runs:
         SCENARIOS: ${{ inputs.scenarios }}
         NEMESIS: ${{ inputs.nemesis }}
         WORKLOAD: ${{ inputs.workload }}
+        ALLOW_REDUCED: ${{ inputs.allow-reduced }}
         ARGS: ${{ inputs.args }}
         ARTIFACT: gauntlet-${{ github.job }}-${{ strategy.job-index }}.zip
         OUT: ${{ inputs.out }}
@@ -104,9 +108,10 @@ runs:
         [ -z "$SUITE" ] || selection+=(--suite "$SUITE")
         [ -z "$NEMESIS" ] || selection+=(--nemesis "${NEMESIS//[[:space:]]/}")
         [ -z "$WORKLOAD" ] || selection+=(--workload "${WORKLOAD//[[:space:]]/}")
+        [ "$ALLOW_REDUCED" != true ] || selection+=(--allow-reduced)
         # Created before root can, so that they belong to the runner's user.
         mkdir -p "$OUT" ~/.cache/gauntlet
-        # Simulated disks and network namespaces need root. Without it, their scenarios are reported as skipped.
+        # Simulated disks and network namespaces need root. Without it, a job that has them is inconclusive.
         as_root=()
         if [ "$(id -u)" != 0 ] && sudo -n true 2>/dev/null; then
           # sudo-rs, which newer runners have, ignores --preserve-env unless it names the variables.

@@ -31,6 +31,10 @@ on:
         description: The parts of the suite, a machine for each. By default two, or one if scenarios, nemesis or workload is set.
         type: string
         default: ""
+      allow-reduced:
+        description: If true, a shard can pass although the runner denies something that it needs, or it ran nothing on one of its stores.
+        type: boolean
+        default: false
       args:
         description: Further arguments of `gauntlet ci`.
         type: string
@@ -105,4 +109,5 @@ jobs:
           scenarios: ${{ inputs.scenarios }}
           nemesis: ${{ inputs.nemesis }}
           workload: ${{ inputs.workload }}
+          allow-reduced: ${{ inputs.allow-reduced }}
           args: --shard ${{ matrix.shard }} ${{ inputs.args }}

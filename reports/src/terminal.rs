@@ -6,7 +6,7 @@
 use checker::history::words::{count, printable};
 use checker::verdict::{Guarantee, Verdict};
 
-use crate::story::{CRASH_SENTENCES_MAX, NOT_LINEARIZABLE, UNREACHED_FAILPOINTS};
+use crate::story::{CRASH_SENTENCES_MAX, DENIED, NOT_LINEARIZABLE, UNREACHED_FAILPOINTS};
 use crate::text::{Text, TextStyle, shorten};
 use crate::{Context, Proof, RaftStates, Story, clock, test_result};
 
@@ -155,7 +155,15 @@ fn render<'s>(story: &'s Story, report: &str, again: &str, limits: &Limits) -> T
             gap[UNREACHED_FAILPOINTS.len()..].trim_end_matches(')'),
         );
     }
+    let denials: Vec<_> = gaps.extract_if(.., |gap| gap.starts_with(DENIED)).collect();
     text.list_row("Not covered", &gaps);
+    for denial in &denials {
+        let denial = &denial[DENIED.len()..];
+        text.row(
+            "Machine",
+            &limits.shorten(denial.strip_suffix(')').unwrap_or(denial)),
+        );
+    }
     if !report.is_empty() {
         text.path_row("Report", report);
     }

@@ -45,6 +45,7 @@ fn run(seed: u64, outcome: Outcome) -> Run {
         stale: Vec::new(),
         not_checked: Vec::new(),
         changed: Vec::new(),
+        denied: Vec::new(),
         time_to_verdict_ms: 4000,
         gates: Vec::new(),
         planted: None,
@@ -389,29 +390,58 @@ fn a_finding_of_the_hunt_is_escaped_and_linked() {
 }
 
 #[test]
-fn every_store_needs_a_run_unless_other_shards_may_have_one() {
-    let exit = |on_second: &[Outcome], all_cells| {
+fn every_store_of_a_shard_needs_a_run() {
+    let exit = |on_second: &[Outcome], all_cells, allow_reduced| {
         let mut cells = vec![cell("steady", 0, &[Outcome::Passed])];
         let named = ["steady", "quota"].into_iter().zip(on_second);
         cells.extend(named.map(|(name, outcome)| cell(name, 1, &[*outcome])));
         let mut suite = suite(cells);
         suite.scope = Some(Scope {
             cells: all_cells,
+            allow_reduced,
             ..Scope::default()
         });
         let exit = suite.exit_code(false);
-        let is_named = junit(&suite).contains("Every scenario was skipped on etcd 3.5.1");
-        assert_eq!(is_named, exit == Exit::NothingRan);
+        let is_named = junit(&suite).contains("was skipped on etcd 3.5.1");
+        assert_eq!(is_named, exit != Exit::Holds);
         exit
     };
-    assert_eq!(exit(&[Outcome::NotRun], 2), Exit::NothingRan);
+    assert_eq!(exit(&[Outcome::NotRun], 2, true), Exit::NothingRan);
     assert_eq!(
-        exit(&[Outcome::NotRun, Outcome::NotRun], 4),
+        exit(&[Outcome::NotRun, Outcome::NotRun], 4, false),
         Exit::NothingRan
     );
-    assert_eq!(exit(&[Outcome::NotRun, Outcome::Passed], 4), Exit::Holds);
-    assert_eq!(exit(&[Outcome::NotRun], 4), Exit::Holds);
-    assert_eq!(exit(&[], 2), Exit::Holds);
+    assert_eq!(
+        exit(&[Outcome::NotRun, Outcome::Passed], 4, false),
+        Exit::Holds
+    );
+    assert_eq!(exit(&[Outcome::NotRun], 4, false), Exit::Inconclusive);
+    assert_eq!(exit(&[Outcome::NotRun], 4, true), Exit::Holds);
+    assert_eq!(exit(&[], 2, false), Exit::Holds);
+}
+
+#[test]
+fn a_job_that_the_machine_reduced_passes_only_if_that_is_allowed() {
+    let denial = "faults at system calls: not permitted; allow ptrace";
+    for outcome in [Outcome::Passed, Outcome::Known, Outcome::NotRun] {
+        let mut suite = suite(vec![
+            cell("steady", 0, &[Outcome::Passed]),
+            cell("recovery", 0, &[outcome]),
+        ]);
+        suite.cells[1].runs[0].denied = vec![denial.into()];
+        for report in reports(&mut suite) {
+            assert!(report.contains("allow ptrace"), "{report}");
+        }
+        assert_eq!(suite.exit, Exit::Inconclusive.code());
+
+        suite.scope = Some(Scope {
+            allow_reduced: true,
+            ..Scope::default()
+        });
+        let [terminal, ..] = reports(&mut suite);
+        assert_eq!(suite.exit, 0);
+        assert!(terminal.contains(denial), "{terminal}");
+    }
 }
 
 #[test]

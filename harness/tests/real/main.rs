@@ -35,6 +35,7 @@ mod journey;
 mod killed;
 mod limits;
 mod links;
+mod machine;
 mod mistakes;
 mod nemeses;
 mod operators;

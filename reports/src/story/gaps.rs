@@ -17,6 +17,9 @@ use crate::Report;
 /// How many functions without a hold are named. The run's records have all of them.
 const FUNCTIONS_MAX: usize = 5;
 
+/// The start of a gap that has the cause and the remedy of something that the machine denied.
+pub(crate) const DENIED: &str = "what this machine does not allow (";
+
 /// The gaps that follow from the plan and the verdict alone.
 pub(super) fn of_plan(plan: &Plan, judgement: &Judgement) -> Vec<String> {
     let mut gaps = Vec::new();
@@ -27,6 +30,9 @@ pub(super) fn of_plan(plan: &Plan, judgement: &Judgement) -> Vec<String> {
         }
     }
     gaps.extend(plan.left_out().into_iter().map(str::to_owned));
+    for denial in plan.denied() {
+        gaps.push(format!("{DENIED}{denial})"));
+    }
     gaps.extend(crate::not_checked(judgement));
     if has_unjudged_expiry(plan, judgement) {
         gaps.push("the expiry of leases (none was seen to expire)".into());
@@ -100,6 +106,37 @@ pub(super) fn of_records(report: &Report<'_>) -> Vec<String> {
         }
     }
     gaps.extend(run.crash_states().into_iter().flat_map(of_crash_states));
+    gaps.extend(of_watch_options(report));
+    gaps
+}
+
+/// The options that watchers choose at random, and that no watch with an event had.
+fn of_watch_options(report: &Report<'_>) -> Vec<String> {
+    let mut checks = report.judgement.checks.iter();
+    let holds =
+        checks.any(|check| check.guarantee == Guarantee::Watch && check.verdict == Verdict::Holds);
+    // An earlier segment may have had such a watch.
+    if !holds || report.plan.traffic.watchers.is_empty() || report.run.carryover().is_some() {
+        return Vec::new();
+    }
+    let (mut has_filter, mut has_prev_kv) = (false, false);
+    for watch in &report.run.watches {
+        if watch
+            .messages
+            .iter()
+            .any(|message| !message.response.events.is_empty())
+        {
+            has_filter |= watch.request.filter_put || watch.request.filter_delete;
+            has_prev_kv |= watch.request.prev_kv;
+        }
+    }
+    let mut gaps = Vec::new();
+    if !has_filter {
+        gaps.push("watch filters (no filtered watch got an event)".into());
+    }
+    if !has_prev_kv {
+        gaps.push("previous values in events (no watch with prev_kv got an event)".into());
+    }
     gaps
 }
 
@@ -145,6 +182,12 @@ fn describe_never_held(functions: &[String]) -> String {
 
 fn of_crash_states(record: &CrashStates) -> Vec<String> {
     let mut gaps = Vec::new();
+    if record.was_interrupted {
+        gaps.push(format!(
+            "crash states after the first {} (the run was interrupted)",
+            record.restarted
+        ));
+    }
     if !record.ended_early.is_empty() && record.states > 1 {
         gaps.push(format!(
             "later crash states (none were derived {})",

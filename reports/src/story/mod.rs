@@ -52,7 +52,7 @@ pub use crashes::{Crash, CrashKind, Landing, Operation, Role, Transfer};
 pub(crate) use crashes::{Locator, SENTENCES_MAX as CRASH_SENTENCES_MAX};
 pub use divergence::{DatabaseEvidence, WrongWrite};
 pub use failed_steps::FailedStep;
-pub(crate) use gaps::UNREACHED_FAILPOINTS;
+pub(crate) use gaps::{DENIED, UNREACHED_FAILPOINTS};
 pub(crate) use guarantees::NOT_LINEARIZABLE;
 pub use guarantees::{Guarantees, Trigger};
 pub(crate) use proof::wrong_response;

@@ -81,6 +81,9 @@ pub struct Scope {
     /// The duration requested with `--for`, in milliseconds.
     pub time_ms: Option<u64>,
     pub strict: bool,
+    /// Whether the job may pass although it is [reduced](Problem::of_denials). From version 1.6 on.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub allow_reduced: bool,
     /// The name under which users get the job's output, such as `artifacts.zip`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub artifact: Option<String>,
@@ -111,6 +114,13 @@ impl Problem {
         (anchors > 0).then(|| Self::new(Exit::Inconclusive, "stale anchors", &message))
     }
 
+    /// Why a job does not pass from which the machine has taken scenarios or parts of them. `denials` pairs a scenario
+    /// with a cause and its remedy. `None` if there are none.
+    pub fn of_denials<'a>(denials: impl Iterator<Item = (&'a str, &'a str)>) -> Option<Self> {
+        let message = format!("{REDUCED}. {}", describe_denials(denials)?);
+        Some(Self::new(Exit::Inconclusive, "reduced job", &message))
+    }
+
     pub fn new(exit: Exit, title: &str, message: &str) -> Self {
         Self {
             exit: exit.code(),
@@ -118,6 +128,28 @@ impl Problem {
             message: format!("{}.", message.trim_end_matches('.')),
         }
     }
+}
+
+const REDUCED: &str = "The job is reduced, and can pass only with --allow-reduced";
+
+/// Says which scenarios the machine has reduced, and why. Takes the same pairs as [`Problem::of_denials`].
+pub fn describe_denials<'a>(denials: impl Iterator<Item = (&'a str, &'a str)>) -> Option<String> {
+    let (scenarios, causes): (BTreeSet<_>, BTreeSet<_>) = denials.unzip();
+    let scenarios = match scenarios.len() {
+        0 | 1 => (*scenarios.first()?).to_owned(),
+        several => count(several, "scenario"),
+    };
+    // A cause is followed by its remedy, which several causes may share.
+    let mut by_remedy = BTreeMap::new();
+    for cause in causes {
+        let remedy = cause.rsplit_once("; ").map_or(cause, |(_, remedy)| remedy);
+        by_remedy.entry(remedy).or_insert(cause);
+    }
+    let causes: Vec<_> = by_remedy.into_values().collect();
+    Some(format!(
+        "This machine limits {scenarios}: {}",
+        causes.join(". Also ")
+    ))
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -187,6 +219,9 @@ pub struct Run {
     /// How the build differs from the known releases without violating a guarantee. From version 1.6 on.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub changed: Vec<Change>,
+    /// The cause and the remedy of everything with which the machine skipped or reduced the run. From version 1.6 on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub denied: Vec<String>,
     pub time_to_verdict_ms: u64,
     /// The feature gates that the suite flipped in this run, such as `NonBlockingDefrag=false`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -378,7 +413,7 @@ impl Cell {
 
 impl Suite {
     /// The exit code: 0 only if the results match the known-bug list. Skipped scenarios fail the suite if `strict` is
-    /// set, or if nothing ran on a store.
+    /// set, if nothing ran on a store, or if the machine is the reason.
     pub fn exit_code(&self, strict: bool) -> Exit {
         let problems = self
             .problems_with(strict)
@@ -396,6 +431,10 @@ impl Suite {
 
     fn problems_with(&self, strict: bool) -> Vec<Problem> {
         let mut problems = Vec::new();
+        let allows_reduced = self.allows_reduced();
+        if !allows_reduced && self.ended.is_none() {
+            problems.extend(Problem::of_denials(self.denials()));
+        }
         let (ran, all) = (self.cells_run(), self.cells.len());
         let mut add = |exit, title, text: &str| problems.push(Problem::new(exit, title, text));
         if let Some(ended) = &self.ended {
@@ -420,9 +459,17 @@ impl Suite {
             let text = format!("--strict is set, and {} of {all} could not run", all - ran);
             add(Exit::NothingRan, "skipped scenarios", &text);
         } else {
-            for store in self.untested_stores() {
-                let text = format!("Every scenario was skipped on {}", store.name);
-                add(Exit::NothingRan, "untested store", &text);
+            for (store, is_only_shard) in self.untested_stores() {
+                let name = &store.name;
+                if is_only_shard {
+                    let text = format!("Every scenario was skipped on {name}");
+                    add(Exit::NothingRan, "untested store", &text);
+                } else if !allows_reduced {
+                    let text = format!(
+                        "{REDUCED}. Every scenario of this shard was skipped on {name}; use fewer shards"
+                    );
+                    add(Exit::Inconclusive, "untested store", &text);
+                }
             }
         }
         if strict && !self.changes().is_empty() {
@@ -459,9 +506,20 @@ impl Suite {
         changes
     }
 
-    /// The stores on which every scenario was skipped. A shard reports a store only if all of the store's scenarios
-    /// belong to that shard.
-    fn untested_stores(&self) -> impl Iterator<Item = &Store> {
+    fn allows_reduced(&self) -> bool {
+        self.scope.as_ref().is_some_and(|scope| scope.allow_reduced)
+    }
+
+    /// Pairs of a scenario and something that the machine denied to one of its runs.
+    fn denials(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.cells.iter().flat_map(|cell| {
+            let denials = cell.runs.iter().flat_map(|run| &run.denied);
+            denials.map(|denial| (cell.scenario.as_str(), denial.as_str()))
+        })
+    }
+
+    /// The stores on which every scenario of this shard was skipped, and whether no other shard has one for them.
+    fn untested_stores(&self) -> impl Iterator<Item = (&Store, bool)> {
         let all_cells = self.scope.as_ref().map_or(0, |scope| scope.cells);
         self.stores
             .iter()
@@ -469,7 +527,9 @@ impl Suite {
             .filter_map(move |(index, store)| {
                 let cells = || self.cells.iter().filter(|cell| cell.store == index);
                 let has_all = cells().count() >= (all_cells / self.stores.len()).max(1);
-                (has_all && cells().all(|cell| cell.outcome == Outcome::NotRun)).then_some(store)
+                let is_untested =
+                    cells().next().is_some() && cells().all(|cell| cell.outcome == Outcome::NotRun);
+                is_untested.then_some((store, has_all))
             })
     }
 

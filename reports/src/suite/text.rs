@@ -20,6 +20,10 @@ pub fn text(suite: &Suite, place: &str) -> String {
         let changes = suite.changes().into_iter();
         let changes: Vec<_> = changes.map(|change| ("Changed", change.example)).collect();
         log.list(&changes);
+        if suite.allows_reduced() {
+            let denials = super::describe_denials(suite.denials());
+            log.headline_row("Reduced", &denials.unwrap_or_default());
+        }
         log.finish(&rows::covered(suite), &rows::not_covered(suite), place);
     })
 }

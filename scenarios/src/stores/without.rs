@@ -18,10 +18,28 @@ pub fn lacks(plan: &Plan, feature: Feature) -> bool {
 /// deployed.
 const LEFT_OUT: &str = "left_out";
 
+/// The key in [`Plan::drawn`] that lists why the test machine reduced the plan.
+const DENIED: &str = "denied";
+
 impl Plan {
     /// Records that the run omits a part of the scenario, as `what (why)`. The result lists it as not covered.
     pub fn note_left_out(&mut self, part: String) {
-        let note = (LEFT_OUT.to_owned(), part);
+        self.note_once(LEFT_OUT, part);
+    }
+
+    /// Records that the run does less than the store allows, because the machine denies something. `denial` has the
+    /// cause and the remedy.
+    pub fn note_denied(&mut self, denial: String) {
+        self.note_once(DENIED, denial);
+    }
+
+    /// The denials that [`Plan::note_denied`] recorded.
+    pub fn denied(&self) -> Vec<&str> {
+        self.notes(DENIED)
+    }
+
+    fn note_once(&mut self, key: &str, text: String) {
+        let note = (key.to_owned(), text);
         if !self.drawn.contains(&note) {
             self.drawn.push(note);
         }

@@ -13,7 +13,7 @@ use scenarios::swarm::{CHOICES, Choice, Swarm};
 
 use super::parts::prepare_fitting;
 use super::{Cell, PreparedRun};
-use crate::cluster::{absent_location, can_arm_stage, failpoints_of};
+use crate::cluster::{absent_location, can_arm_stage, failpoints_of, stage_denial};
 use crate::subject;
 use crate::system::capability::Capability;
 use crate::system::console::errln;
@@ -59,8 +59,34 @@ impl Cell<'_> {
                 .all(|flags| !matches!(flags.spell(CATCH_UP_FLAG), Spelling::TooNew)),
         };
         let members = whole.plan.cluster.members;
+        let denial_of = |stage: &Stage| {
+            programs().find_map(|program| {
+                stage_denial(&stage.kill(), store, &program.binary, &options.launcher)
+            })
+        };
+        let with_ptrace = Support {
+            has_stage: &|stage| has_stage(stage) || denial_of(stage).is_some(),
+            can_shrink: store.kind == StoreKind::Etcd,
+            ..support
+        };
+        let mut denials = Vec::new();
+        if combination.why_unfit(&with_ptrace, members).is_none() {
+            denials.extend(combination.stages().find_map(denial_of));
+            if with_ptrace.can_shrink && !support.can_shrink {
+                let plain = Swarm::new(self.seed, members, Vec::new());
+                denials.extend(
+                    self.prepare_with_choices(combination, &with_ptrace, &plain)?
+                        .denials(),
+                );
+            }
+        }
         if let Some(why) = combination.why_unfit(&support, members) {
-            whole.missing = vec![why];
+            whole.missing = if denials.is_empty() {
+                vec![why]
+            } else {
+                denials.clone()
+            };
+            whole.denied = denials;
             return Ok(whole);
         }
         let upgrades_from_3_4 = !options.swaps.is_empty() && store.version.starts_with("3.4.");
@@ -83,6 +109,9 @@ impl Cell<'_> {
                 "the stage {} (neither its failpoint nor its function can be armed)",
                 stage.name
             ));
+        }
+        for denial in denials {
+            ready.plan.note_denied(denial);
         }
         Ok(ready)
     }

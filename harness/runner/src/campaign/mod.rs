@@ -224,7 +224,7 @@ impl<'a> Cell<'a> {
         let members = single.or(topology.and_then(Topology::members));
         if members.is_some() && overrides.members.is_none() {
             let fitted = Overrides {
-                members,
+                store_members: members,
                 ..overrides.clone()
             };
             if let Ok(plan) = scenarios::plan(self.scenario, self.seed, &fitted) {
@@ -295,6 +295,8 @@ pub struct PreparedRun {
     pub options: RunOptions,
     /// Requirements that the store or the machine does not meet. If there are any, the run is skipped.
     pub missing: Vec<String>,
+    /// The entries of `missing` that the machine is responsible for.
+    denied: Vec<String>,
     /// Whether the store already has the known bug that the run was asked to plant (deliberately reintroduce).
     pub already_present: bool,
 }
@@ -309,14 +311,22 @@ impl PreparedRun {
     ) -> anyhow::Result<Self> {
         let launcher = launcher();
         let mut missing = subject::fit_topology(&mut plan, &program);
+        let mut denied = Vec::new();
         if missing.is_empty() {
-            missing = capabilities::missing_with(&plan, Some(&program.binary), &launcher);
+            missing = capabilities::missing_in_store(&plan);
+            denied = capabilities::denied(&plan, Some(&program.binary), &launcher);
         }
         if has_local_members(&program) {
-            missing.extend(footprint::shortages(&plan, out));
+            missing.extend(footprint::quota_shortage(&plan));
+            denied.extend(footprint::shortages(&plan, out));
+            if let Some(denial) = capabilities::denied_stages(&plan, &program.binary, &launcher) {
+                plan.note_denied(denial);
+            }
         }
+        missing.extend_from_slice(&denied);
         Ok(Self {
             missing,
+            denied,
             already_present: false,
             plan,
             options: RunOptions {
@@ -331,6 +341,16 @@ impl PreparedRun {
                 allows_stale: false,
             },
         })
+    }
+
+    /// The cause and the remedy of everything with which the machine skips or reduces this run. Empty if the store
+    /// cannot make the run on any machine.
+    pub fn denials(&self) -> Vec<String> {
+        if !self.missing.iter().all(|why| self.denied.contains(why)) {
+            return Vec::new();
+        }
+        let of_parts = self.plan.denied().into_iter().map(str::to_owned);
+        self.denied.iter().cloned().chain(of_parts).collect()
     }
 
     /// The locations of the plan's faults that the build lacks. The run reports them as stale.
@@ -376,12 +396,18 @@ impl PreparedRun {
     ) -> anyhow::Result<Outcome> {
         if !self.missing.is_empty() {
             let missing = self.missing.join("; ");
-            return Ok(Outcome::without(&self.plan, Exit::NothingRan, missing));
+            return Ok(Outcome {
+                denied: self.denials(),
+                ..Outcome::without(&self.plan, Exit::NothingRan, missing)
+            });
         }
         let result = runtime()?.block_on(run);
         progress.finish();
         match result {
-            Ok(summary) => Ok(Outcome::judged(&self.plan, summary)),
+            Ok(summary) => Ok(Outcome {
+                denied: self.denials(),
+                ..Outcome::judged(&self.plan, summary)
+            }),
             Err(error) if exit_of(&error) == Exit::Inconclusive => Err(error),
             Err(error) => Ok(Outcome {
                 as_expected: Some(false),
@@ -420,6 +446,9 @@ pub struct Outcome {
     pub dir: Option<PathBuf>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
+    /// Why the machine skipped or reduced the run: see [`PreparedRun::denials`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub denied: Vec<String>,
     /// The run's failures, used to compare it with other runs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shown: Vec<Shown>,

@@ -8,23 +8,26 @@ use scenarios::storms::{self, Storm};
 use super::{Cell, PreparedRun};
 use crate::subject::SHRINK_LEFT_OUT;
 
-/// Prepares a run with as many of the `wanted` parts as possible, which are tried in order. The plan notes each omitted part.
+/// Prepares a run with as many of the `wanted` parts as possible, which are tried in order. The plan notes each omitted part,
+/// and what the machine has denied.
 pub(super) fn prepare_fitting<T: Clone>(
     wanted: &[T],
     prepare: impl Fn(&[T]) -> anyhow::Result<PreparedRun>,
     describe: impl Fn(&T) -> String,
 ) -> anyhow::Result<PreparedRun> {
-    if let Ok(ready) = prepare(wanted)
-        && ready.missing.is_empty()
-    {
-        return Ok(ready);
-    }
+    let whole = match prepare(wanted) {
+        Ok(whole) if whole.missing.is_empty() => return Ok(whole),
+        whole => whole.ok(),
+    };
     let mut parts = Vec::new();
     let mut ready = prepare(&parts)?;
     if !ready.missing.is_empty() {
-        return Ok(ready);
+        // The remedy must suffice for the whole scenario.
+        let denied_whole = whole.filter(|whole| !whole.denials().is_empty());
+        return Ok(denied_whole.unwrap_or(ready));
     }
     let mut left_out = Vec::new();
+    let mut denials = Vec::new();
     for part in wanted {
         parts.push(part.clone());
         let why = match prepare(&parts) {
@@ -32,7 +35,10 @@ pub(super) fn prepare_fitting<T: Clone>(
                 ready = extended;
                 continue;
             }
-            Ok(extended) => extended.missing.join("; "),
+            Ok(extended) => {
+                denials.extend(extended.denials());
+                extended.missing.join("; ")
+            }
             Err(_) => "the other settings rule it out".into(),
         };
         parts.pop();
@@ -40,6 +46,9 @@ pub(super) fn prepare_fitting<T: Clone>(
     }
     for part in left_out {
         ready.plan.note_left_out(part);
+    }
+    for denial in denials {
+        ready.plan.note_denied(denial);
     }
     Ok(ready)
 }

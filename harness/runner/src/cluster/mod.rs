@@ -103,7 +103,7 @@ pub(crate) use self::recording::{RecordedProcess, Recordings};
 pub(crate) use self::restore::RestoreOptions;
 pub(crate) use self::retention::compact_logs;
 pub(crate) use self::settings::CONFIG_FILE;
-pub(crate) use self::stages::can_arm_stage;
+pub(crate) use self::stages::{can_arm_stage, stage_denial};
 pub(crate) use self::starved::Waits;
 pub(crate) use self::template::{ETCD_FLAGS, member_placeholders};
 pub use self::template::{Program, Template, TemplateError};

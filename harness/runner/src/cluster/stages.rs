@@ -50,10 +50,26 @@ pub(crate) fn can_arm_stage(arm: &Arm, store: &StorePin, binary: &Path, launcher
     match bind(arm, store, binary) {
         Ok(Binding::Point(_)) => true,
         Ok(Binding::Place(_)) => {
-            is_etcd(store)
-                && functions::find_functions(arm, binary).is_ok()
-                && Capability::Symbols.probe_once(launcher).is_ok()
+            has_place(arm, store, binary) && Capability::Symbols.probe_once(launcher).is_ok()
         }
         Err(_) => false,
     }
+}
+
+/// The cause and the remedy, if only the machine keeps a fault at a stage from being armed.
+pub(crate) fn stage_denial(
+    arm: &Arm,
+    store: &StorePin,
+    binary: &Path,
+    launcher: &Path,
+) -> Option<String> {
+    if !is_etcd(store) || !matches!(bind(arm, store, binary), Ok(Binding::Place(_))) {
+        return None;
+    }
+    let denial = Capability::Symbols.denial(launcher)?;
+    has_place(arm, store, binary).then_some(denial)
+}
+
+fn has_place(arm: &Arm, store: &StorePin, binary: &Path) -> bool {
+    is_etcd(store) && functions::find_functions(arm, binary).is_ok()
 }

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use scenarios::plan::{Action, Binding, Network, Place, Plan, PlantedBy, StoreKind};
+use scenarios::plan::{Action, Binding, ListenerKind, Network, Place, Plan, PlantedBy, StoreKind};
 
-use crate::cluster::bind;
+use crate::cluster::{bind, has_ipv6_loopback, stage_denial};
 pub use crate::system::capability::Capability;
 
 /// The capabilities that a plan needs, if a store with failpoints has all that the plan names.
@@ -56,6 +56,9 @@ const BASE_FILES: u64 = 300;
 /// The open-file limit to request, if the machine allows it. Concurrent runs share it.
 const FILES_TARGET: u64 = 1 << 16;
 
+/// The advised limit is a multiple of this, so that it also suffices for other seeds and scenarios.
+const ADVISED_FILES_STEP: u64 = 1024;
+
 /// Raises the open-file limit, and returns an error message if the run may still exceed it. Clients that cannot open
 /// a socket would send no requests.
 fn too_few_files(plan: &Plan) -> Option<String> {
@@ -67,7 +70,8 @@ fn too_few_files(plan: &Plan) -> Option<String> {
     let raised = soft >= most || setrlimit(Resource::RLIMIT_NOFILE, most, hard).is_ok();
     let allowed = if raised { soft.max(most) } else { soft };
     (allowed < needed).then(|| {
-        format!("open files: the run may need {needed}, `ulimit -n` allows {hard}: raise it")
+        let advised = needed.next_multiple_of(ADVISED_FILES_STEP);
+        format!("open files: runs may need {advised}, `ulimit -n` allows {hard}: raise it")
     })
 }
 
@@ -99,19 +103,24 @@ fn shifts_local_clocks(plan: &Plan) -> bool {
     plan.shifts_clocks() && plan.store.kind != StoreKind::Command
 }
 
-fn missing_clocks(plan: &Plan) -> Option<String> {
+fn wrapper_with_clocks(plan: &Plan) -> Option<String> {
+    let mut stores = std::iter::once(&plan.store).chain(&plan.swaps);
+    (shifts_local_clocks(plan) && stores.any(|store| store.is_wrapper))
+        .then(|| "clock faults: the store is a wrapper; pass its own executable".into())
+}
+
+fn denied_clocks(plan: &Plan) -> Option<String> {
     if !shifts_local_clocks(plan) {
         return None;
     }
-    if std::iter::once(&plan.store)
-        .chain(&plan.swaps)
-        .any(|store| store.is_wrapper)
-    {
-        return Some("clock faults: the store is a wrapper; pass its own executable".into());
-    }
-    failpoints::clock::probe()
-        .err()
-        .map(|why| format!("clock faults: {why}"))
+    let why = failpoints::clock::probe().err()?;
+    Some(format!("clock faults: {why}"))
+}
+
+fn denied_ipv6(plan: &Plan) -> Option<String> {
+    (plan.cluster.listeners.contains(&ListenerKind::Ipv6) && !has_ipv6_loopback()).then(|| {
+        "cluster.listeners needs the address ::1, which this machine lacks: enable IPv6".into()
+    })
 }
 
 fn missing_failpoints(plan: &Plan) -> Option<String> {
@@ -127,25 +136,38 @@ fn missing_failpoints(plan: &Plan) -> Option<String> {
     })
 }
 
-/// Returns one line for each thing that this machine lacks to run the plan. Each capability is probed once per
-/// process, when a plan first needs it.
+/// Returns one line for each thing that the store or this machine lacks to run the plan.
 pub fn missing(plan: &Plan, launcher: &Path) -> Vec<String> {
-    missing_with(plan, None, launcher)
+    [missing_in_store(plan), denied(plan, None, launcher)].concat()
 }
 
-/// Like [`missing`], for members that start from `binary`.
-pub(crate) fn missing_with(plan: &Plan, binary: Option<&Path>, launcher: &Path) -> Vec<String> {
-    let mut missing = Vec::from_iter(
-        too_few_files(plan)
-            .into_iter()
-            .chain(missing_endpoint(plan))
-            .chain(missing_failpoints(plan))
-            .chain(missing_clocks(plan)),
-    );
-    for capability in needed_with(plan, binary) {
-        if let Err(why) = capability.probe_once(launcher) {
-            missing.push(format!("{}: {why}", capability.name()));
-        }
-    }
-    missing
+pub(crate) fn missing_in_store(plan: &Plan) -> Vec<String> {
+    let missing = [
+        missing_endpoint(plan),
+        missing_failpoints(plan),
+        wrapper_with_clocks(plan),
+    ];
+    missing.into_iter().flatten().collect()
+}
+
+/// The cause and the remedy for each thing that the plan needs and this machine denies, if members start from `binary`.
+/// Each capability is probed once per process, when a plan first needs it.
+pub(crate) fn denied(plan: &Plan, binary: Option<&Path>, launcher: &Path) -> Vec<String> {
+    let resources = [too_few_files(plan), denied_clocks(plan), denied_ipv6(plan)];
+    let capabilities = needed_with(plan, binary).into_iter();
+    let capabilities = capabilities.map(|capability| capability.denial(launcher));
+    resources
+        .into_iter()
+        .chain(capabilities)
+        .flatten()
+        .collect()
+}
+
+/// Why this machine denies a kill at a stage that the binary has. The run goes on, and kills at a random time instead.
+pub(crate) fn denied_stages(plan: &Plan, binary: &Path, launcher: &Path) -> Option<String> {
+    let mut kills = plan.steps.iter().filter_map(|step| match &step.action {
+        Action::Arm(arm) if arm.kill_stage().is_some() => Some(arm),
+        _ => None,
+    });
+    kills.find_map(|kill| stage_denial(kill, &plan.store, binary, launcher))
 }

@@ -26,7 +26,23 @@ struct Room {
     memory: Option<u64>,
 }
 
-/// Describes each resource that is too small for the plan's preload, if the members run on this machine.
+/// Describes the quota, if it is too small for the plan's preload.
+pub(crate) fn quota_shortage(plan: &Plan) -> Option<String> {
+    if !plan.traffic.has_large_preload() {
+        return None;
+    }
+    let preload = layout(plan);
+    let remedy = "raise --quota-backend-bytes in cluster.flags";
+    describe_shortage(
+        &preload,
+        "quota",
+        database_bytes(&preload),
+        quota(plan)?,
+        remedy,
+    )
+}
+
+/// Describes each resource of this machine that is too small for the plan's preload.
 pub(crate) fn shortages(plan: &Plan, out: &Path) -> Vec<String> {
     if !plan.traffic.has_large_preload() {
         return Vec::new();
@@ -54,24 +70,31 @@ fn shortages_in(plan: &Plan, room: &Room) -> Vec<String> {
             room.memory,
             "use a larger machine or container",
         ),
-        (
-            "quota",
-            database_bytes(&preload),
-            quota(plan),
-            "raise --quota-backend-bytes in cluster.flags",
-        ),
     ];
-    let shortages = needs.into_iter().filter_map(|(what, needed, available, remedy)| {
-        let available = available.filter(|available| *available < needed)?;
-        Some(format!(
+    let shortages = needs
+        .into_iter()
+        .filter_map(|(what, needed, available, remedy)| {
+            describe_shortage(&preload, what, needed, available?, remedy)
+        });
+    shortages.collect()
+}
+
+fn describe_shortage(
+    preload: &Preload,
+    what: &str,
+    needed: u64,
+    available: u64,
+    remedy: &str,
+) -> Option<String> {
+    (available < needed).then(|| {
+        format!(
             "{} keys of {} bytes need about {} MiB of {what}, but {} MiB are available: reduce traffic.preload, or {remedy}",
             preload.keys,
             preload.padding,
             needed >> 20,
             available >> 20
-        ))
-    });
-    shortages.collect()
+        )
+    })
 }
 
 /// The smallest quota among the initial members, which receive the preload.
@@ -141,9 +164,14 @@ mod tests {
         assert!(lacking(&plan, 4, 7).contains("MiB of disk space, but 4096 MiB"));
         assert!(lacking(&plan, 9, 2).contains("MiB of memory, but 2048 MiB"));
         plan.traffic.preload_keys *= 3;
-        assert!(lacking(&plan, 99, 99).contains("2929 MiB of quota, but 2048 MiB"));
-        plan.cluster.flags.push("--quota-backend-bytes=-1".into());
         assert_eq!(lacking(&plan, 99, 99), "");
+        assert!(
+            quota_shortage(&plan)
+                .unwrap()
+                .contains("2929 MiB of quota, but 2048 MiB")
+        );
+        plan.cluster.flags.push("--quota-backend-bytes=-1".into());
+        assert_eq!(quota_shortage(&plan), None);
     }
 
     #[test]

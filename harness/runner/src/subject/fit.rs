@@ -21,7 +21,7 @@ use scenarios::plan::{Action, ConfiguredBy, ListenerKind, Plan, StoreKind};
 use scenarios::stores::flags;
 use scenarios::workloads::is_tuning_flag;
 
-use crate::cluster::{Program, has_ipv6_loopback};
+use crate::cluster::Program;
 
 /// The flags that every binary must accept. Without them, members would share etcd's default ports and directory.
 pub(super) const REQUIRED_FLAGS: [&str; 7] = [
@@ -116,18 +116,13 @@ pub(super) fn listener_flag(kind: ListenerKind) -> String {
     format!("{}=http://127.0.0.1:0", kind.flag())
 }
 
-/// Finds a field of `[cluster]` that this kind of store or this machine does not support.
+/// Finds a field of `[cluster]` that this kind of store does not support.
 fn unsupported_setting(plan: &Plan) -> Option<MissingFlag> {
     let (cluster, is_etcd) = (&plan.cluster, plan.store.kind == StoreKind::Etcd);
     let (field, need) = if !is_etcd && cluster.configured_by != ConfiguredBy::Flags {
         ("cluster.configured_by", "a binary of etcd as the store")
     } else if !is_etcd && !cluster.listeners.is_empty() {
         ("cluster.listeners", "a binary of etcd as the store")
-    } else if cluster.listeners.contains(&ListenerKind::Ipv6) && !has_ipv6_loopback() {
-        (
-            "cluster.listeners",
-            "the address ::1, which this machine lacks",
-        )
     } else {
         return None;
     };

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
+use checker::history::MachineProblem;
+
 /// A kind of fault that some machines do not allow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Capability {
@@ -40,6 +42,20 @@ impl Capability {
                 "root and ip(8) are needed: in a container --privileged, package iproute2"
             }
         }
+    }
+
+    /// The cause and the remedy, if the machine denies this capability.
+    pub fn denial(self, launcher: &Path) -> Option<String> {
+        let why = self.probe_once(launcher).err()?;
+        let remedy = match MachineProblem::in_own_error(&why) {
+            Some(problem) => problem.describe("gauntlet"),
+            None if self == Self::Symbols && !cfg!(target_arch = "x86_64") => {
+                "they need x86-64".to_owned()
+            }
+            None => self.remedy().to_owned(),
+        };
+        // `gauntlet doctor` has the probe's own error, which is long and names a pid.
+        Some(format!("{} are denied; {remedy}", self.name()))
     }
 
     /// Like [`Self::probe`], but remembers the result for the life of the process.

@@ -8,15 +8,17 @@ use checker::verdict::Exit;
 use compare::{AcceptedDifferences, Options, Progress};
 use hunter::sequence::Sequence;
 use reports::suite::comparison::{DifferenceKind, Results};
-use reports::suite::{PartKind, Problem, Suite, UnknownPart};
+use reports::suite::{PartKind, Problem, Suite, UnknownPart, describe_denials};
 use runner::campaign::exit_code::{exit_of, store_error};
 use runner::campaign::suite::{ProgressDisplay, store as store_summary};
 use runner::campaign::upload::Uploader;
-use runner::campaign::{random_seed, resolve};
+use runner::campaign::{Cell, random_seed, resolve};
+use runner::run::capabilities::Capability;
 use runner::subject::{self, Subject};
 use runner::system::console::{causes, errln};
 use runner::system::signals;
 use runner::system::usage::usage;
+use scenarios::plan::StoreKind;
 use scenarios::stores::flags::FEATURE_GATES;
 use scenarios::variation::Variation;
 use scenarios::workloads::is_workload;
@@ -114,6 +116,15 @@ pub(super) fn main(
             .filter(|name| name.extension().is_none())
             .unwrap_or(&args.out),
     };
+    let denials = find_denials(&builds, &options);
+    let denials = || {
+        denials
+            .iter()
+            .map(|(what, denial)| (*what, denial.as_str()))
+    };
+    if let Some(reduction) = describe_denials(denials()) {
+        errln!("{}.", printable(&reduction));
+    }
     let _held = signals::held();
     let save = |comparison, problems| {
         let suite = Suite {
@@ -122,9 +133,17 @@ pub(super) fn main(
         };
         files.save_comparison(Results { suite, comparison });
     };
-    let (comparison, problems) =
+    let (mut comparison, problems) =
         compare::compare_and_save(builds, &options, progress_printer(&args.out), save)?;
     suite.problems = problems;
+    if args.allow_reduced {
+        comparison
+            .coverage
+            .warnings
+            .extend(describe_denials(denials()));
+    } else {
+        suite.problems.splice(..0, Problem::of_denials(denials()));
+    }
     for part in &mut suite.stores[0].unknown {
         let variation = Variation::of_gate(&part.name, true).name;
         part.tested = comparison.coverage.variations.contains(&variation)
@@ -148,6 +167,25 @@ pub(super) fn main(
         results.suite.problems.push(problem);
     }
     files.publish_comparison(results)
+}
+
+/// Pairs of a required part of the comparison and something that the machine denies to it.
+fn find_denials<'a>(builds: &[Subject; 2], options: &Options<'a>) -> Vec<(&'a str, String)> {
+    let mut denials = Vec::new();
+    for scenario in options.required {
+        // The comparison itself reports a scenario that cannot be planned.
+        if let Ok(run) = Cell::new(scenario, &builds[0], options.seed, options.out).prepare() {
+            let name = scenario.name.as_str();
+            denials.extend(run.denials().into_iter().map(|denial| (name, denial)));
+        }
+    }
+    // Without breakpoints, nothing shows whether the changed code ran.
+    let is_traceable = |build: &Subject| build.pin.kind == StoreKind::Etcd && !build.pin.is_wrapper;
+    if denials.is_empty() && builds.iter().all(is_traceable) {
+        let denial = Capability::Symbols.denial(&runner::cluster::launcher::launcher());
+        denials.extend(denial.map(|denial| ("the search for the changed code", denial)));
+    }
+    denials
 }
 
 /// Passes the flags to both builds, except those that only the new build has.

@@ -43,7 +43,7 @@ Examples:
   gauntlet ci --suite full --store cmd-file:mine.toml --known mine-known.toml --shard 2/4
 
 Exit codes: 0 the results match the known-bug list (`gauntlet list --bugs`), 1 a new violation or an expected \
-bug that did not reproduce, 2 inconclusive or interrupted, 3 a cluster did not recover, 4 nothing ran on a \
+bug that did not reproduce, 2 inconclusive, interrupted, or reduced by the machine, 3 a cluster did not recover, 4 nothing ran on a \
 store (with --strict: a scenario was skipped), 70 gauntlet or an upload failed. A violation fails the suite \
 even if later runs pass.
 
@@ -94,6 +94,10 @@ pub(super) struct Args {
     /// Exit with 4 if a scenario could not run here. With --against, also fail on harmless changes.
     #[arg(long)]
     strict: bool,
+    /// Let the job pass although this machine denies something that it needs, such as ptrace or FUSE, or although a
+    /// shard ran nothing on one of its stores.
+    #[arg(long)]
+    allow_reduced: bool,
     /// Seed of the first run; later runs count up from it [default: random].
     #[arg(long)]
     seed: Option<u64>,
@@ -245,6 +249,7 @@ fn scope(args: &Args, cells: usize) -> Scope {
         cells,
         time_ms: args.time.map(millis),
         strict: args.strict,
+        allow_reduced: args.allow_reduced,
         artifact: Some(artifact.display().to_string()),
     }
 }

@@ -750,6 +750,7 @@ fn to_result(outcome: &Outcome, next: &Next<'_>) -> Run {
         changed: (outcome.story.iter())
             .flat_map(|story| story.changed.clone())
             .collect(),
+        denied: outcome.denied.clone(),
         time_to_verdict_ms: outcome.time_to_verdict_ms,
         command,
         gates: next.gates.clone(),

@@ -2,9 +2,6 @@
 //!
 //! Each machine computes the split on its own, so it depends only on the scenarios and the number of stores: not on the
 //! seed, the order of the scenarios on the command line, or what the machine can run.
-//!
-//! A shard passes although it could run nothing on one of several stores, because other shards may test that store.
-//! `--strict` prevents such a pass. A shard that runs nothing at all exits with 4.
 
 use std::cmp::Reverse;
 
