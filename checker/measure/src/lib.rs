@@ -18,6 +18,7 @@ mod prometheus;
 mod readings;
 mod resources;
 mod segments;
+mod selector;
 #[cfg(test)]
 mod tests;
 mod timeline;
@@ -31,6 +32,7 @@ pub use measurement::{Measurement, Measurements, Tolerance, Unit, Worse};
 pub use prometheus::{MetricSample, metric_samples, parse_metrics};
 pub use resources::{HTTP_PATHS, is_resource_family, is_settled, metric_anchor};
 pub use segments::{MemberUsage, SegmentSummary, segment_number, segment_start};
+pub use selector::MetricSelector;
 pub use timeline::{Bucket, Latency, Timeline};
 pub use totals::Totals;
 pub use windows::is_wait;

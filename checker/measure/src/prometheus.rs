@@ -15,7 +15,18 @@ pub struct MetricSample<'a> {
     pub value: f64,
     pub is_gauge: bool,
     /// The name of the histogram or summary that the sample is part of.
-    distribution: Option<&'a str>,
+    pub(crate) distribution: Option<&'a str>,
+}
+
+impl<'a> MetricSample<'a> {
+    /// The family whose value the sample adds to. The value of a histogram or summary is its number of observations.
+    pub(crate) fn family(&self) -> Option<&'a str> {
+        match self.distribution {
+            None => Some(self.name),
+            Some(family) if self.name.strip_prefix(family) == Some("_count") => Some(family),
+            Some(_) => None,
+        }
+    }
 }
 
 /// The samples of a `/metrics` page. Lines that are not samples are ignored.
@@ -51,10 +62,8 @@ pub fn metric_samples(text: &str) -> impl Iterator<Item = MetricSample<'_>> {
 pub fn parse_metrics(text: &str) -> BTreeMap<String, f64> {
     let mut families = BTreeMap::new();
     for sample in metric_samples(text) {
-        let family = match sample.distribution {
-            None => sample.name,
-            Some(family) if sample.name.strip_prefix(family) == Some("_count") => family,
-            Some(_) => continue,
+        let Some(family) = sample.family() else {
+            continue;
         };
         if families.len() < FAMILIES_MAX || families.contains_key(family) {
             *families.entry(family.to_owned()).or_insert(0.0) += sample.value;

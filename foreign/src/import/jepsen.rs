@@ -170,7 +170,8 @@ impl FromJepsen for CasRegisterOp {
             "write" => RegisterRequest::Write(optional_value(value, values, place)?),
             "cas" => {
                 let Some((from, to)) = tuple(value) else {
-                    return Err(place.error("a :cas needs a pair of values, [old new]"));
+                    let what = "a :cas needs [old new], or [key [old new]] in a history with keys";
+                    return Err(place.error(what));
                 };
                 RegisterRequest::Cas(
                     optional_value(from, values, place)?,

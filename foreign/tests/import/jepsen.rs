@@ -465,3 +465,13 @@ fn other_formats_drop_no_operation() {
         assert!(error.contains(name), "{error}");
     }
 }
+
+#[test]
+fn the_error_for_a_flat_compare_and_set_shows_the_form_with_a_key() {
+    let value = r#"["door" "shut" "open"]"#;
+    let error = refused(&edn(&[
+        (0, "invoke", "cas", value),
+        (0, "ok", "cas", value),
+    ]));
+    assert!(error.contains("[key [old new]]"), "{error}");
+}

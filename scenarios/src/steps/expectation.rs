@@ -258,6 +258,7 @@ pub enum Condition {
     },
     /// The sum of a Prometheus metric's samples is within these bounds.
     Metric {
+        /// The metric's name, and optionally labels that select its samples.
         name: String,
         min: u64,
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -288,6 +289,10 @@ impl ExpectStep {
             });
         }
         if let Some(name) = f.optional("metric") {
+            if let Err(why) = name.parse::<measure::MetricSelector>() {
+                let example = r#"'grpc_server_handled_total{grpc_code!="OK"}'"#;
+                f.problem(format!("metric: {why}; write, for example, {example}"));
+            }
             let min = f.count("min", 0..=METRIC_MAX, 0);
             let max = f.take("max").map(|_| f.count("max", 0..=METRIC_MAX, 0));
             if max.is_none() && f.take("min").is_none() {
@@ -462,6 +467,7 @@ mod tests {
             ("do = 'expect'\nmetric = 'a'\nmin = 2\nmax = 1", "greater"),
             ("do = 'expect'\nlog = 'a'\nsince = ['3.6']", "not a release"),
             ("do = 'request'\nsend = 'get'", "write send = [\"get\"]"),
+            ("do = 'expect'\nmetric = 'a{b=c}'\nmax = 1", "double quotes"),
             ("do = 'expect'\nmetric = 'a'", "needs \"min\""),
             ("do = 'expect'\nno_log = 'a.*b'", "plain text"),
             (
@@ -483,6 +489,7 @@ mod tests {
             "do = 'request'\ncall = 'KV/Txn'\nrequest.success = [{ requestPut.key = 'YQ==' }]\nresponse.succeeded = true",
             "do = 'request'\nsend = ['get']\nno_success = '1 s'",
             "do = 'expect'\nmetric = 'up'\nmax = 3",
+            "do = 'expect'\nmetric = 'up{job=\"a\"}'\nmax = 3",
             "do = 'expect'\npage = '/health?exclude=NOSPACE'\nstatus = 503",
         ] {
             let plan = plan(&parse(step).unwrap(), 1, &Overrides::default()).unwrap();

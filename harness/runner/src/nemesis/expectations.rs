@@ -17,6 +17,7 @@ use checker::history::{
     Expectation, ExpectationOutcome, MaintenanceRequest, ObservationRecord, Purpose, Request,
 };
 use client::connect::HttpClient;
+use measure::MetricSelector;
 use measure::limits::{AFTER_FAILURE, NOT_CHECKED, STALE};
 use scenarios::plan::{Condition, ExpectStep, FirstReleases};
 
@@ -352,7 +353,8 @@ impl Nemesis {
             Condition::Metric { name, min, max } => {
                 let may_be_stale = self.admin.cluster().options().store.is_unknown_build();
                 let stale = may_be_stale.then(|| StaleAnchor::metric(name));
-                let read = || read_metric(&http, name, *min, *max, stale.clone());
+                let selector: MetricSelector = name.parse().map_err(anyhow::Error::msg)?;
+                let read = || read_metric(&http, &selector, *min, *max, stale.clone());
                 self.verify_claim(claim, within, read).await
             }
             Condition::Log { text } => {
@@ -480,7 +482,7 @@ async fn read_page(
 
 async fn read_metric(
     http: &HttpClient,
-    name: &str,
+    selector: &MetricSelector,
     min: u64,
     max: Option<u64>,
     if_missing: Option<StaleAnchor>,
@@ -491,21 +493,13 @@ async fn read_metric(
     // Some of etcd's gauges drift below zero, so a minimum of 0 is no bound.
     let min = if min == 0 { f64::MIN } else { min as f64 };
     let bounds = min..=max.map_or(f64::MAX, |max| max as f64);
-    let metrics = measure::parse_metrics(&response.body);
-    if let Some(value) = metrics.get(name) {
-        return Ok(Reading::of(
-            bounds.contains(value),
-            Observed::other(value.to_string()),
-        ));
-    }
-    let common_prefix = |other: &&String| {
-        let pairs = other.bytes().zip(name.bytes());
-        pairs.take_while(|(left, right)| left == right).count()
+    let observed = match selector.sum(&response.body) {
+        Ok(sum) => {
+            let observed = Observed::other(sum.to_string());
+            return Ok(Reading::of(bounds.contains(&sum), observed));
+        }
+        Err(missing) => Observed::other(missing).unless(if_missing),
     };
-    let nearest = metrics.keys().max_by_key(common_prefix);
-    let hint = nearest.map(|nearest| format!(" (the nearest name is {nearest})"));
-    let observed = format!("no such metric in /metrics{}", hint.unwrap_or_default());
-    let observed = Observed::other(observed).unless(if_missing);
     Ok(if bounds.contains(&0.0) {
         Reading::NotExported(observed)
     } else {
