@@ -134,7 +134,7 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
     judge_reports(run, options, &reports, gap.as_ref(), needs_dropped_write)
 }
 
-/// The unit in which coverage counts the part of a history that a restore has discarded.
+/// The unit in which coverage counts the part of a history that a restore or a forced start has discarded.
 #[doc(hidden)]
 pub const DISCARDED_HISTORY: &str = "discarded history";
 
@@ -150,14 +150,17 @@ const OF_RESPONSES: [Guarantee; 8] = [
     Guarantee::Errors,
 ];
 
-/// Like [`judge`], and also judges the history that a restore from an older backup has discarded.
+/// Like [`judge`], and also judges the histories that a restore from an older backup or a forced start has discarded.
 #[doc(hidden)]
-pub fn judge_restored(
+pub fn judge_with_discarded(
     run: &mut Run<'_>,
-    discarded: &mut Run<'_>,
+    discarded: &mut [Run<'_>],
     options: &Options<'_>,
 ) -> Judgement {
     let mut own = judge(run, options);
+    if discarded.is_empty() {
+        return own;
+    }
     for check in &mut own.checks {
         // Exits and crash states are not part of either history.
         let is_judged = OF_RESPONSES.contains(&check.guarantee)
@@ -180,10 +183,22 @@ pub fn judge_restored(
         seen: Vec::new(),
         ..options.clone()
     };
-    let (mut reports, needs_dropped_write) = run_every_check(discarded, &options);
+    for history in discarded {
+        let before = judge_discarded(history, &options);
+        let label = "before the cluster was replaced";
+        own = parts::merge(run, own, &parts::labelled(before, label));
+    }
+    Judgement {
+        summary: summary::sentence(&own, &BTreeSet::new()),
+        ..own
+    }
+}
+
+fn judge_discarded(discarded: &mut Run<'_>, options: &Options<'_>) -> Judgement {
+    let (mut reports, needs_dropped_write) = run_every_check(discarded, options);
     reports.retain(|report| OF_RESPONSES.contains(&report.guarantee));
-    let mut before = judge_reports(discarded, &options, &reports, None, needs_dropped_write);
-    // The histories share the requests before the backup, which must not be counted twice.
+    let mut before = judge_reports(discarded, options, &reports, None, needs_dropped_write);
+    // The histories share their first requests, which must not be counted twice.
     before.operations.clear();
     for check in &mut before.checks {
         check.figures.clear();
@@ -196,11 +211,7 @@ pub fn judge_restored(
             DISCARDED_HISTORY,
         );
     }
-    let total = parts::merge(run, own, &parts::labelled(before, "before the restore"));
-    Judgement {
-        summary: summary::sentence(&total, &BTreeSet::new()),
-        ..total
-    }
+    before
 }
 
 fn bounds<'o>(run: &Run<'_>, options: &Options<'o>) -> linearizable::Options<'o> {

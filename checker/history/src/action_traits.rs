@@ -73,6 +73,7 @@ pub enum Selects {
     Several,
     /// The member that a later step adds.
     Joining,
+    /// A removed member. An action on its process or links needs it to be still running.
     Removed,
     /// A process that the store depends on.
     Service,

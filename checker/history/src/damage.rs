@@ -30,6 +30,8 @@ pub enum FileChange {
     ReadFlippedBits,
     /// The restore tool raised the revision of the snapshot. Recorded once, when the restored members are a majority.
     BumpedRevision { from: i64, to: i64 },
+    /// The member becomes a cluster of its own, although it may lack committed entries.
+    ForcedBehind,
 }
 
 impl FileEvent {

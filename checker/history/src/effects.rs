@@ -36,7 +36,7 @@ pub enum EffectKind {
     // From the harness.
     /// The paths are relative to the data directory. A list is `None` if it is unknown.
     LostPower {
-        /// The files whose creation or rename was lost.
+        /// The files and directories whose creation or rename was lost.
         names: Option<Vec<String>>,
         /// The files that had unsynced data.
         data: Option<Vec<String>>,

@@ -93,7 +93,7 @@ fault_actions! {
         role: Fault("was compacted past its watches"), lasts: OwnStep, target: NoTarget, selects: [],
         process: Unchanged, touches: [Keys, Clients], delivery: FollowsClients, control: Nothing, uses: [OnRequest];
     Cut "cut"
-        role: Fault("was cut off"), lasts: Until[HealNetwork], target: Any, selects: [Several, Joining, Service],
+        role: Fault("was cut off"), lasts: Until[HealNetwork], target: Any, selects: [Several, Removed, Joining, Service],
         process: Unchanged, touches: [Links], delivery: Instant, control: Command(Partition), uses: [BeforeStart, OnRequest, Generated];
     Defragment "defragment"
         role: Fault("was defragmented"), lasts: OwnStep, target: Serving, selects: [Several],
@@ -111,7 +111,7 @@ fault_actions! {
         role: Reset, lasts: OwnStep, target: NoTarget, selects: [],
         process: Recovers, touches: [], delivery: Procedure, control: Nothing, uses: [OnRequest];
     Kill "kill"
-        role: Fault("was killed"), lasts: Until[Restart], target: Running, selects: [Several, Service],
+        role: Fault("was killed"), lasts: Until[Restart], target: Running, selects: [Several, Removed, Service],
         process: Kills, touches: [], delivery: Instant, control: Command(Kill), uses: [OnRequest, Generated];
     LoseResponse "lose_response"
         role: Fault("lost the response to a write"), lasts: OwnStep, target: NoTarget, selects: [],
@@ -129,7 +129,7 @@ fault_actions! {
         role: Fault("got a second peer URL"), lasts: Permanently, target: Any, selects: [Several],
         process: Unchanged, touches: [Membership], delivery: AnyVoter, control: Local, uses: [OnRequest, Generated];
     Pause "pause"
-        role: Fault("was paused"), lasts: Until[Resume], target: Running, selects: [Several, Service],
+        role: Fault("was paused"), lasts: Until[Resume], target: Running, selects: [Several, Removed, Service],
         process: Pauses, touches: [], delivery: Instant, control: Command(Pause), uses: [OnRequest, Generated];
     PowerCycle "power_cycle"
         role: Fault("was killed with all others"), lasts: OwnStep, target: NoTarget, selects: [],
@@ -147,7 +147,7 @@ fault_actions! {
         role: Setting, lasts: Permanently, target: Any, selects: [Several, Joining],
         process: Unchanged, touches: [Release], delivery: Instant, control: Local, uses: [];
     Terminate "terminate"
-        role: Fault("was shut down"), lasts: Until[Restart], target: Running, selects: [Several, Service],
+        role: Fault("was shut down"), lasts: Until[Restart], target: Running, selects: [Several, Removed, Service],
         process: ShutsDown, touches: [], delivery: Procedure, control: Command(Stop), uses: [OnRequest, Generated];
     WaitCaughtUp "wait_caught_up"
         role: Wait, lasts: OwnStep, target: Serving, selects: [Several],
@@ -184,19 +184,19 @@ fault_actions! {
         role: Setting, lasts: OwnStep, target: Any, selects: [Removed],
         process: Unchanged, touches: [], delivery: Procedure, control: Local, uses: [OnRequest];
     Resume "resume"
-        role: Undo("pauses"), lasts: OwnStep, target: Any, selects: [Several, Service],
+        role: Undo("pauses"), lasts: OwnStep, target: Any, selects: [Several, Removed, Service],
         process: Resumes, touches: [], delivery: Instant, control: Nothing, uses: [OnRequest];
     Restart "restart"
         role: Undo("kills or terminates"), lasts: OwnStep, target: Any, selects: [Several, Removed, Service],
         process: Starts, touches: [], delivery: Procedure, control: Nothing, uses: [OnRequest];
     SlowLink "slow_link"
-        role: Fault("had slow links"), lasts: Until[HealNetwork], target: Any, selects: [Several, Joining, Service],
+        role: Fault("had slow links"), lasts: Until[HealNetwork], target: Any, selects: [Several, Removed, Joining, Service],
         process: Unchanged, touches: [Links], delivery: Instant, control: Command(Slow), uses: [BeforeStart, OnRequest, Generated];
     DropConnections "drop_connections"
-        role: Fault("lost its connections"), lasts: OwnStep, target: Running, selects: [Several, Service],
+        role: Fault("lost its connections"), lasts: OwnStep, target: Running, selects: [Several, Removed, Service],
         process: Unchanged, touches: [Links], delivery: Instant, control: Command(Reset), uses: [OnRequest, Generated];
     HealNetwork "heal_network"
-        role: Undo("cuts or slows"), lasts: OwnStep, target: Any, selects: [Several, Service],
+        role: Undo("cuts or slows"), lasts: OwnStep, target: Any, selects: [Several, Removed, Service],
         process: Unchanged, touches: [Links], delivery: Instant, control: Nothing, uses: [OnRequest];
     FlapConnections "flap_connections"
         role: Fault("lost its clients repeatedly"), lasts: OwnStep, target: NoTarget, selects: [],
@@ -283,10 +283,10 @@ fault_actions! {
         role: Undo("corrupts a value of"), lasts: OwnStep, target: Any, selects: [],
         process: Unchanged, touches: [Files], delivery: Procedure, control: Nothing, uses: [];
     Request "request"
-        role: Expectation, lasts: OwnStep, target: Any, selects: [Several],
+        role: Expectation, lasts: OwnStep, target: Any, selects: [Several, Removed],
         process: Unchanged, touches: [Keys, Leases, Accounts, Alarms], delivery: Procedure, control: Started, uses: [];
     Expect "expect"
-        role: Expectation, lasts: OwnStep, target: Any, selects: [Several],
+        role: Expectation, lasts: OwnStep, target: Any, selects: [Several, Removed],
         process: Unchanged, touches: [], delivery: Procedure, control: Nothing, uses: [];
     TokenLifetime "token_lifetime"
         role: Expectation, lasts: OwnStep, target: Serving, selects: [],
@@ -321,6 +321,9 @@ fault_actions! {
     CompareMembers "compare_members"
         role: Probe, lasts: OwnStep, target: Any, selects: [Several],
         process: Unchanged, touches: [], delivery: Procedure, control: Started, uses: [];
+    DiskSync "disk_sync"
+        role: Setting, lasts: OwnStep, target: Serving, selects: [Several],
+        process: Unchanged, touches: [], delivery: Procedure, control: SimulatedDisk, uses: [];
 }
 
 impl FaultAction {

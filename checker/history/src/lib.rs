@@ -147,7 +147,7 @@ pub const SCHEMA_MAJOR: u32 = 1;
 ///   states. A crash's lines are separated from the log lines that interrupted them. `exhausted` has the `pid` 0 if
 ///   another store responded at a member's address. The effects `timed_out_revocations` and `left_out`. A process that was
 ///   killed during a crash has `last_lines`.
-/// * 1.18: a header's `leader_id`, `coverage.changed`, `facts.observed_rule`, the effect `stale_anchor`,
+/// * 1.18: a header's `leader_id`, `coverage.changed`, `facts.observed_rule`, the effect `stale_anchor`, the file change `forced_behind`,
 ///   `stale.ANCHOR` in the verdict's `options`, and the story's
 ///   `changed` and `stale`. The effect and the uncompared reason `suspended`, and `was_interrupted` in the record of crash states.
 ///
@@ -156,7 +156,7 @@ pub const SCHEMA_MAJOR: u32 = 1;
 /// `cluster.member`, a request's `call` and `no_success_ms`, a client's `only`, a watcher's `user` and `stagger_ms`,
 /// and a store's `is_wrapper`. From 1.11, a `call` has its keys and values as text. From 1.12, `drawn` has `composed`.
 /// From 1.13 it has `clock` and `reuse_address`, from 1.14 `goroutine_budget`, from 1.15 the action
-/// `compare_members`, and from 1.16 a fault's `stage`, the condition `exited` and a store's `gates`.
+/// `compare_members`, and from 1.16 a fault's `stage`, the action `disk_sync`, the condition `exited` and a store's `gates`.
 ///
 /// `results.json` has its own version too. It has `scope` and `comparison` from 1.1, `lines` and `related` from 1.2,
 /// `not_checked`, `allowance` and `by_design` from 1.3, and `strict_searches` from 1.4. From 1.5, a comparison has

@@ -24,12 +24,37 @@ pub(super) fn withdraw_doubtful_blame(run: &Run<'_>, reports: &mut [CheckReport]
         .flat_map(|report| &mut report.findings)
         // A member whose own reads differ is blamed without a vote.
         .filter(|finding| finding.finding_kind() != Some(FindingKind::OwnContent));
-    for finding in findings.filter(|finding| is_outvoted_by_restarted(run, finding)) {
-        withdraw(
-            finding,
-            "Only the other members were restarted, so they may be the faulty ones.",
-        );
+    for finding in findings {
+        if is_outvoted_by_restarted(run, finding) {
+            withdraw(
+                finding,
+                "Only the other members were restarted, so they may be the faulty ones.",
+            );
+        } else if is_contradicted_only_by_removed(run, finding) {
+            withdraw(
+                finding,
+                "The other members had been removed, so they may be the faulty ones.",
+            );
+        }
     }
+}
+
+/// A removed member no longer receives writes, so the members that remain seem to be ahead of it.
+fn is_contradicted_only_by_removed(run: &Run<'_>, finding: &Finding) -> bool {
+    if finding.odd.is_empty() || finding.finding_kind() != Some(FindingKind::Inversion) {
+        return false;
+    }
+    let removed = run.roster().removed;
+    let mut others = finding
+        .members
+        .iter()
+        .filter(|member| !finding.odd.contains(member))
+        .peekable();
+    others.peek().is_some()
+        && others.all(|member| {
+            let removed_at = removed.get(member.as_str()).copied();
+            removed_at.is_some() && removed_at <= finding.at
+        })
 }
 
 /// Withdraws the blame of a finding that is gone without the members that have a defect, if it blames none of them.

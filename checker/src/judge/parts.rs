@@ -3,7 +3,7 @@
 //! Each part is judged against its own records, since only they have the preconditions of its known bugs.
 //!
 //! A check gets the worst verdict of any part, and one segment suffices for a scenario's `tests`. Findings of earlier
-//! parts start with `in segment N:` or `before the restore:`.
+//! parts start with `in segment N:` or `before the cluster was replaced:`.
 
 use std::collections::BTreeMap;
 

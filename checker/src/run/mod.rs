@@ -11,6 +11,7 @@ mod differences;
 mod earlier;
 mod excuse;
 mod exhaustion;
+mod forced;
 mod implied;
 mod kept;
 mod large;

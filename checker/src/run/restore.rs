@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::Recorded;
+use super::{OperationId, Recorded};
 use crate::history::{FaultAction, FileChange, FileEvent, ObservationRecord, Record};
 
 /// The times of a request or a watch.
@@ -84,9 +84,16 @@ impl Restore {
 }
 
 impl Recorded {
+    /// Keeps only the requests of the final history, and returns the histories that steps have discarded, oldest first.
+    pub fn split_discarded(&mut self) -> Vec<Self> {
+        let mut discarded = self.split_at_forced_starts();
+        discarded.extend(self.split_at_restore());
+        discarded
+    }
+
     /// If the cluster was replaced from a backup, keeps only the requests of the final history, and returns the records of
     /// the abandoned one.
-    pub fn split_at_restore(&mut self) -> Option<Self> {
+    fn split_at_restore(&mut self) -> Option<Self> {
         let restore = Restore::of(self)?;
         let mut abandoned = self.with_requests(|span| restore.is_abandoned(span));
         let is_later_bump = |event: &FileEvent| {
@@ -127,26 +134,40 @@ impl Recorded {
                 (span.end, span.has_failed) = (at, has_failed);
             }
         }
+        let mut spans: HashMap<_, _> = spans
+            .into_iter()
+            .map(|(id, span)| (OperationId::History(id), span))
+            .collect();
+        for record in &self.observations.list {
+            if let ObservationRecord::Asked(asked) = record {
+                let span = Span {
+                    member: &asked.member,
+                    call: asked.at,
+                    end: asked.until,
+                    has_failed: asked.outcome.response().is_none(),
+                };
+                spans.insert(OperationId::Observation(asked.id), span);
+            }
+        }
         let mut kept = self.clone();
-        kept.history.list.retain(|record| {
+        kept.retain_requests(|id| spans.get(&id).is_none_or(|span| is_kept(*span)));
+        kept
+    }
+
+    pub(super) fn retain_requests(&mut self, is_kept: impl Fn(OperationId) -> bool) {
+        self.history.list.retain(|record| {
             let id = match record {
                 Record::Invoke(invoke) => invoke.id,
                 Record::Return(end) => end.id,
                 Record::Watch(delivery) => delivery.id,
                 Record::Header(_) | Record::Footer(_) => return true,
             };
-            spans.get(&id).is_none_or(|span| is_kept(*span))
+            is_kept(OperationId::History(id))
         });
-        kept.observations.list.retain(|record| match record {
-            ObservationRecord::Asked(asked) => is_kept(Span {
-                member: &asked.member,
-                call: asked.at,
-                end: asked.until,
-                has_failed: asked.outcome.response().is_none(),
-            }),
+        self.observations.list.retain(|record| match record {
+            ObservationRecord::Asked(asked) => is_kept(OperationId::Observation(asked.id)),
             _ => true,
         });
-        kept
     }
 }
 

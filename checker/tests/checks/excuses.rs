@@ -4,7 +4,7 @@ use checker::history::{
     FaultPhase, FaultRecord, FileChange, FileEvent, How, MaintenanceRequest, ObservationRecord,
     Outcome, ProcessEventKind, Record, Request, Response, Return,
 };
-use checker::judge::{Options, judge_restored};
+use checker::judge::{Options, judge_with_discarded};
 use checker::known::{Frequency, KnownBug, Signature};
 use checker::run::{About, Recorded, Run};
 use checker::verdict::Assumption::{IntactAccounts, IntactData};
@@ -412,9 +412,9 @@ fn a_discarded_history_counts_with_its_own_preconditions() {
         (killed, Exit::Known),
         (damaged, Exit::Inconclusive),
     ] {
-        let judgement = judge_restored(
+        let judgement = judge_with_discarded(
             &mut Run::of(&sound_run(), About::default()),
-            &mut Run::of(&discarded, About::default()),
+            &mut [Run::of(&discarded, About::default())],
             &options,
         );
         assert_eq!(Exit::of(judgement.exit), expected, "{}", judgement.summary);

@@ -15,6 +15,7 @@ mod divergence;
 mod durable;
 mod errors;
 mod excuses;
+mod forced;
 mod headers;
 mod judge;
 mod lease;

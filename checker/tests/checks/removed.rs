@@ -6,9 +6,9 @@ use checker::history::{
 };
 use checker::judge::{Options, judge};
 use checker::run::{About, Conformance, Recorded, Run};
-use checker::verdict::Guarantee::Converges;
+use checker::verdict::Guarantee::{Converges, Linearizable};
 use checker::verdict::Verdict::{Holds, Violated};
-use testkit::cluster::Sim;
+use testkit::cluster::{End, Sim, get, put};
 
 use crate::checks::{expect, says, step_records, strict_violations};
 
@@ -138,4 +138,30 @@ fn a_member_that_cannot_be_compared_is_a_gap() {
         assert!(report.summary.contains(why), "{}", report.summary);
         assert_eq!(uncompared(&records), [why]);
     }
+}
+
+#[test]
+fn the_stale_reads_of_a_removed_member_are_not_blamed_on_the_other() {
+    let mut sim = Sim::new();
+    sim.stores.remove("m3");
+    sim.client("m1", None, put("k", "old"), &["m1", "m2"], End::Ok);
+    let stale = sim.stores.remove("m2").unwrap();
+    sim.membership();
+    sim.stores.insert("m2", stale);
+    sim.client("m1", None, put("k", "new"), &["m1"], End::Ok);
+    for member in ["m1", "m2"].repeat(5) {
+        sim.client(member, None, get("k"), &[], End::Ok);
+    }
+    sim.stores.remove("m2");
+    let records = sim.finish();
+    let judgement = judge(
+        &mut Run::of(&records, About::default()),
+        &Options::default(),
+    );
+    let mut checks = judgement.checks.iter();
+    let check = checks
+        .find(|check| check.guarantee == Linearizable)
+        .unwrap();
+    assert_eq!(check.verdict, Violated);
+    assert!(!check.findings[0].odd.contains(&"m1".to_owned()));
 }

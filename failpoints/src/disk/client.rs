@@ -33,6 +33,7 @@ pub(super) enum DiskRequest {
     Thaw,
     PowerLoss(Survival, u64),
     Unsynced,
+    Sync,
     Heal,
     Stats,
 }
@@ -189,6 +190,11 @@ impl Disk {
     /// The data and directory operations that a power loss could discard now.
     pub async fn unsynced(&self) -> Result<Unsynced, DiskError> {
         self.request(DiskRequest::Unsynced).await
+    }
+
+    /// Makes all data and directory operations durable, as `sync(1)` does.
+    pub async fn sync(&self) -> Result<(), DiskError> {
+        self.request(DiskRequest::Sync).await
     }
 
     /// Removes all rules, releases blocked operations and makes all data durable. The backing directory is then an

@@ -132,6 +132,10 @@ impl MountedDisk {
                 Ok(json!(lost))
             }
             DiskRequest::Unsynced => Ok(json!(shared.volume.unsynced())),
+            DiskRequest::Sync => {
+                shared.volume.sync_all().map_err(failed("sync"))?;
+                Ok(Value::Null)
+            }
             DiskRequest::Heal => {
                 shared.heal().map_err(failed("heal"))?;
                 shared.gate.wake();

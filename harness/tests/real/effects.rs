@@ -156,9 +156,9 @@ fn disk_faults_on_an_unused_disk_are_inconclusive() {
 }
 
 #[test]
-fn a_fault_on_a_removed_member_is_inconclusive() {
+fn a_fault_on_a_removed_member_that_has_exited_is_inconclusive() {
     let steps = r#"{ do = "move_leader", target = "m2" }, { do = "member_remove", target = "leader", when = { leads = "m2" } },
-        { do = "cut", target = "m2" }"#;
+        { do = "restart", target = "m2" }, { do = "cut", target = "m2" }"#;
     let store = WrappedStore::new(CHILD);
     store.run("peer_proxies = true", steps).expect(
         2,

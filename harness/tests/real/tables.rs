@@ -78,6 +78,7 @@ pub(crate) const TOURS: [(&str, &str); 8] = [
         "cluster.disk = true",
         "do = 'disk_fault', target = 'm1', fault = 'f', kind = 'slow_fsync', for = '10 ms', paths = '*.wal'
         do = 'disk_heal', when = { hit = 'f' }, target = 'm1'
+        do = 'disk_sync', target = 'm2'
         do = 'power_loss', target = 'm2'
         do = 'heal'",
     ),

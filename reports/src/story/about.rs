@@ -272,7 +272,7 @@ pub(super) fn allowed_exits(judgement: &Judgement) -> Vec<String> {
         .collect()
 }
 
-/// Says which members exited after a fault, what became of those whose files a step has altered, and that a restore has
+/// Says which members exited after a fault, what became of those whose files a step has altered, and that a step has
 /// discarded requests.
 pub(super) fn alterations(recorded: &Recorded<'_>) -> Vec<String> {
     let checks = &recorded.report.judgement.checks;
@@ -300,10 +300,16 @@ pub(super) fn alterations(recorded: &Recorded<'_>) -> Vec<String> {
         .flat_map(|check| &check.coverage.judged)
         .any(|cases| cases.what == checker::judge::DISCARDED_HISTORY)
     {
-        sentences.push(
-            "The data went back to that of the backup. The requests that the restore discarded were checked separately, and are not shown."
-                .into(),
-        );
+        let mut steps = recorded.run.steps().iter();
+        let (source, step) =
+            if steps.any(|step| step.kind() == Some(history::FaultAction::RestoreBackup)) {
+                ("backup", "restore")
+            } else {
+                ("forced member", "forced start")
+            };
+        sentences.push(format!(
+            "The data went back to that of the {source}. The requests that the {step} discarded were checked separately, and are not shown."
+        ));
     }
     sentences
 }

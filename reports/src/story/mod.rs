@@ -29,6 +29,7 @@ pub mod focus;
 mod gaps;
 mod guarantees;
 pub(crate) mod imported;
+mod lost_names;
 mod observed;
 pub(crate) mod own_doing;
 mod panics;
@@ -200,6 +201,9 @@ impl Story {
         if let Some(violation) = Violation::of(&recorded, databases) {
             let logs = files.map_or(&[][..], |files| &files.logs);
             story.sentence = sentence::broken(&recorded, &violation);
+            story
+                .sentence
+                .extend(lost_names::describe(&recorded, &violation));
             story.guarantees.frames = panics::shorten(&violation.frames);
             about::explain(&mut story, &recorded, &violation, logs);
             let trigger = story.guarantees.trigger.as_ref();

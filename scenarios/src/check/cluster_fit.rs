@@ -46,6 +46,7 @@ pub(crate) fn flaws(plan: &Plan) -> Vec<Flaw> {
     let mut cluster = ClusterState {
         members: plan.cluster.members,
         voters: plan.cluster.members,
+        leaving: 0,
         learners: BTreeSet::new(),
         auth: plan.auth.as_ref().map(|_| true),
     };
@@ -123,6 +124,8 @@ fn check_fixed_values(plan: &Plan, index: usize) -> Result<(), String> {
 struct ClusterState<'p> {
     members: u32,
     voters: u32,
+    /// The removed members that may still be running, and so have links.
+    leaving: u32,
     /// The members that may still be learners.
     learners: BTreeSet<&'p str>,
     /// Whether auth is enabled, if that is certain.
@@ -169,7 +172,9 @@ impl<'p> ClusterState<'p> {
     }
 
     fn check_links(&self, needed: u32) -> Result<(), String> {
-        if self.members < needed {
+        // The shapes that need three members ignore removed ones.
+        let leaving = if needed < 3 { self.leaving } else { 0 };
+        if self.members + leaving < needed {
             return Err(format!(
                 "there is no link to act on: this needs {needed} members, and the cluster has {} at this step; use more \
                  members",
@@ -215,8 +220,14 @@ impl<'p> ClusterState<'p> {
             Action::MemberRemove { target } if !target.is_several() => {
                 self.voters = self.voters.saturating_sub(self.is_voter(target).into());
                 self.members = self.members.saturating_sub(1);
+                self.leaving += 1;
             }
-            Action::MemberRemove { .. } | Action::ForceNewCluster { .. } => {
+            Action::MemberRemove { .. } => {
+                self.leaving += self.members.saturating_sub(1);
+                (self.members, self.voters) = (1, 1);
+            }
+            Action::ForceNewCluster { .. } => {
+                self.leaving = 0;
                 (self.members, self.voters) = (1, 1);
             }
             _ => {}

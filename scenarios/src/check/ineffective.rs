@@ -363,6 +363,10 @@ mod tests {
                 "m2 is down at this step",
             ),
             ("kill all; compact", "every member is down at this step"),
+            (
+                "force_new_cluster m1; member_add, reuse = \"m1\"",
+                "no earlier step removes this member",
+            ),
             ("flip_bit m2", "m2 is running at this step"),
             ("pause m1; pause m1", "m1 is already paused"),
             ("kill m3; pause m3; restart m3", "m3 is down at this step"),
@@ -384,7 +388,7 @@ mod tests {
                 "m4 is already a voter",
             ),
             (
-                "member_remove leader, as = \"x\"; kill x",
+                "member_remove leader, as = \"x\"; defragment x",
                 "x has already left the cluster",
             ),
             (
@@ -422,6 +426,11 @@ mod tests {
             "kill m1; swap m1, store = \"etcd@3.7.4\"",
             &format!("{kill}; kill m1"),
             "kill m1; defragment all",
+            "member_remove m2; request m2, send = [\"get\"]; pause m2; resume m2; kill m2",
+            "member_remove leader, as = \"x\"; expect x, exited = true",
+            "kill m2; force_new_cluster m1; member_add, reuse = \"m2\"",
+            "kill follower, as = \"x\"; force_new_cluster m1; member_add, reuse = \"x\"",
+            "force_new_cluster leader; member_add, reuse = \"m2\"",
             "alarm_raise all; alarm_clear all",
             "swap joining, store = \"etcd@3.7.4\"; member_add",
             "member_remove m2, phase = \"setup\"; member_add, reuse = \"m2\", phase = \"setup\"",

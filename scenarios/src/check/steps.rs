@@ -55,6 +55,8 @@ pub(crate) fn check(plan: &Plan, flaw: &mut impl FnMut(At, String)) {
         in_flight: BTreeSet::new(),
         phase: StepPhase::Start,
         removed: BTreeSet::new(),
+        displaced: BTreeSet::new(),
+        has_forced: false,
         has_removed_role: false,
         reused: BTreeSet::new(),
         has_backup: false,
@@ -179,6 +181,9 @@ struct StepValidator<'p> {
     in_flight: BTreeSet<&'static str>,
     phase: StepPhase,
     removed: BTreeSet<&'p str>,
+    /// The members that a forced start has left out.
+    displaced: BTreeSet<&'p str>,
+    has_forced: bool,
     /// Whether a step has removed a member that is only chosen during the run.
     has_removed_role: bool,
     /// The removed members whose addresses a new member has, as the steps name them.
@@ -233,11 +238,7 @@ impl<'p> StepValidator<'p> {
             Event::Hit { fault } if self.disk_faults.contains(fault.as_str()) => Ok(()),
             Event::Hit { fault } => self.is_armed(fault),
             Event::InFlight { action, target } => {
-                let is_being_removed = action == "member_remove"
-                    && matches!(target, Target::Member(name) if self.removed.contains(name.as_str()));
-                if !is_being_removed {
-                    self.reach(target)?;
-                }
+                self.check_member_or_removed(target)?;
                 if self.in_flight.contains(action.as_str()) {
                     return Ok(());
                 }
@@ -246,8 +247,8 @@ impl<'p> StepValidator<'p> {
                     "no earlier step does {action:?} in the background{hint}"
                 ))
             }
-            Event::Log { target, .. }
-            | Event::Leads { target }
+            Event::Log { target, .. } => self.check_member_or_removed(target),
+            Event::Leads { target }
             | Event::Follows { target }
             | Event::NeedsSnapshot { target } => self.reach(target).map(drop),
             Event::Revision { .. } | Event::Writes { .. } | Event::Alarm { .. } => Ok(()),
@@ -330,12 +331,16 @@ impl<'p> StepValidator<'p> {
             );
         }
         let may_be_removed = match target {
-            Target::Member(name) if self.removed.contains(name.as_str()) => true,
-            Target::Member(_) | Target::Bound(_) => self.has_removed_role,
+            Target::Member(name) => {
+                self.removed.contains(name.as_str())
+                    || self.displaced.contains(name.as_str())
+                    || self.has_removed_role
+            }
+            Target::Bound(_) => self.has_removed_role || self.has_forced,
             _ => false,
         };
         if !may_be_removed {
-            return Err("no earlier step removes this member; add a member_remove with as = \"old\", and reuse \"old\"".into());
+            return Err("no earlier step removes this member; reuse the target of a member_remove, or a member that force_new_cluster has left out".into());
         }
         self.reused.insert(target.to_string());
         Ok(())
@@ -413,7 +418,14 @@ impl<'p> StepValidator<'p> {
             {
                 return Err("this cannot follow restore_backup; use a scenario of its own".into());
             }
-            Action::ForceNewCluster { .. } if reach.exact => self.present.extend(&reach.members),
+            Action::ForceNewCluster { .. } => {
+                self.has_forced = true;
+                self.has_removed_role |= !reach.exact;
+                if reach.exact {
+                    self.present.extend(&reach.members);
+                    self.displaced = &self.present - &reach.members;
+                }
+            }
             Action::Backup { .. } => self.has_backup = true,
             Action::RestoreBackup { .. } if !self.has_backup => {
                 return Err("no earlier step takes a backup".into());
@@ -536,6 +548,13 @@ impl<'p> StepValidator<'p> {
         }
     }
 
+    fn check_member_or_removed(&mut self, target: &'p Target) -> Result<(), String> {
+        match target {
+            Target::Member(name) if self.removed.contains(name.as_str()) => Ok(()),
+            _ => self.reach(target).map(drop),
+        }
+    }
+
     /// Resolves a target to the members that it may refer to.
     fn reach(&mut self, target: &'p Target) -> Result<TargetSet<'p>, String> {
         let known = |name: &'p str| {
@@ -634,7 +653,7 @@ impl<'p> StepValidator<'p> {
         let everybody = reach.exact && reach.members == self.present;
         match (shape, to, clients) {
             (Shape::Isolate | Shape::OneWay, Some(to), Clients::Spared) => {
-                self.reach(to)?;
+                self.check_member_or_removed(to)?;
             }
             (_, Some(_), Clients::Also | Clients::Only) => {
                 return Err("\"to\" and \"clients\" cannot be combined; set only one".into());

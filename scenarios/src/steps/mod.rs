@@ -238,6 +238,8 @@ actions! { f;
     DiskFault "disk_fault" (DiskFault)
     /// Remove every disk fault.
     DiskHeal "disk_heal" { target: Target = f.target() }
+    /// Wait until members serve, and make everything on their disks durable.
+    DiskSync "disk_sync" { target: Target = f.target() }
     /// Undo every fault, restart stopped members, resume clients, and wait until all members serve and have caught up.
     Heal "heal"
     /// Pause the clients, and wait for the responses to their in-flight requests.

@@ -12,7 +12,7 @@ pub const GROUPS: [(&str, &str); 11] = [
     ("network", "cut slow_link drop_connections heal_network"),
     (
         "disks",
-        "power_loss disk_fault disk_heal damage_files copy_files roll_back flip_bit corrupt_value repair_value",
+        "power_loss disk_fault disk_heal disk_sync damage_files copy_files roll_back flip_bit corrupt_value repair_value",
     ),
     ("functions", "arm disarm release gofail delay_threads"),
     (

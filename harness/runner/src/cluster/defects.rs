@@ -178,7 +178,7 @@ impl Cluster {
     }
 
     /// Where to read a member's `data_dir`. A read through a simulated disk would meet its faults.
-    async fn readable_dir(&self, name: &str, data_dir: PathBuf) -> PathBuf {
+    pub(super) async fn readable_dir(&self, name: &str, data_dir: PathBuf) -> PathBuf {
         if let Some(disks) = &self.inner.disks
             && let Ok(disk) = disks.of(name).await
         {

@@ -77,7 +77,7 @@ impl Disks {
     }
 }
 
-/// What a power loss took. Its report describes directory operations as `create PATH` or `rename OLD -> PATH`.
+/// What a power loss took. Its report describes directory operations as `create PATH`, `mkdir PATH` or `rename OLD -> PATH`.
 fn effect_of(loss: &PowerLoss) -> EffectKind {
     let unsynced = &loss.unsynced;
     let names = unsynced
@@ -85,7 +85,7 @@ fn effect_of(loss: &PowerLoss) -> EffectKind {
         .iter()
         .filter(|change| !loss.survived.contains(change))
         .filter_map(|change| match change.split_once(' ')? {
-            ("create", path) => Some(path),
+            ("create" | "mkdir", path) => Some(path),
             ("rename", paths) => Some(paths.split_once(" -> ")?.1),
             _ => None,
         });
@@ -266,6 +266,10 @@ impl Cluster {
     pub async fn disk_hits(&self, name: &str, rule: RuleId) -> anyhow::Result<u64> {
         let hits = self.disks()?.of(name).await?.hits(rule).await?;
         Ok(hits.unwrap_or(0))
+    }
+
+    pub(crate) async fn sync_disk(&self, name: &str) -> anyhow::Result<()> {
+        Ok(self.disks()?.of(name).await?.sync().await?)
     }
 
     pub async fn heal_disks(&self) -> anyhow::Result<()> {

@@ -249,16 +249,34 @@ impl Cluster {
 
     /// The term and index of the last entry in a member's WAL. `None` if it has no WAL in etcd's format.
     pub(crate) async fn last_entry(&self, name: &str) -> Option<(u64, u64)> {
-        let wal = find(&*self.inner.members.lock().await, name)
-            .ok()?
-            .data_dir()
-            .join("member/wal");
-        let wal = spawn_blocking(move || datadir::Wal::open(&wal))
-            .await
-            .ok()?
-            .ok()?;
-        Some((wal.last_term(), wal.last()))
+        Some(self.wal_position(name).await?.last)
     }
+
+    pub(crate) async fn has_wal(&self, name: &str) -> bool {
+        self.wal_dir(name).await.is_some_and(|dir| dir.is_dir())
+    }
+
+    pub(crate) async fn wal_position(&self, name: &str) -> Option<WalPosition> {
+        let dir = self.wal_dir(name).await?;
+        let wal = spawn_blocking(move || datadir::Wal::open(&dir));
+        let wal = wal.await.ok()?.ok()?;
+        Some(WalPosition {
+            last: (wal.last_term(), wal.last()),
+            commit: wal.commit,
+        })
+    }
+
+    async fn wal_dir(&self, name: &str) -> Option<PathBuf> {
+        let data_dir = self.of(name, Member::data_dir).await?;
+        Some(self.readable_dir(name, data_dir).await.join("member/wal"))
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WalPosition {
+    /// The term and index of the last entry.
+    pub(crate) last: (u64, u64),
+    pub(crate) commit: u64,
 }
 
 /// The paths of the regular files below `root`, relative to it and sorted.

@@ -188,6 +188,21 @@ impl Cluster {
                 .is_ok_and(|broken| broken.iter().any(|fault| fault.subjects.contains(name)))
     }
 
+    /// Whether a link between this member and a peer is cut, in either direction.
+    pub(super) async fn has_cut_peer_link(&self, name: &str) -> anyhow::Result<bool> {
+        if self.of(name, |member| member.cut).await == Some(true) {
+            return Ok(true);
+        }
+        let broken = self.broken_links()?;
+        let cuts = broken
+            .iter()
+            .filter(|fault| matches!(fault.effect, Effect::Cut(_)));
+        let mut links = cuts.flat_map(|fault| &fault.links);
+        Ok(links.any(|link| {
+            is_peer_link(link) && link.from.iter().chain(&link.to).any(|end| end == name)
+        }))
+    }
+
     /// Whether a link has a fault, or a member is paused.
     pub(crate) async fn has_unreachable_member(&self) -> anyhow::Result<bool> {
         let is_unreachable = |member: &Member| member.is_present() && (member.cut || member.paused);

@@ -105,6 +105,8 @@ pub(super) struct Member {
     pub(super) initial_cluster: String,
     /// Whether `--initial-cluster-state` is `existing`.
     pub(super) existing: bool,
+    /// Whether a forced start has not served yet. Every start repeats it until then, since the member's peers are gone.
+    pub(super) is_being_forced: bool,
     pub(super) lineage: Lineage,
     pub(super) alterations: Alterations,
     /// The faults to arm before the member's next process runs.

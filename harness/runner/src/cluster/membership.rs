@@ -267,6 +267,7 @@ impl Cluster {
         if self.is_running(name).await {
             self.kill(name).await?;
         }
+        self.stop_clients(name);
         self.mark_removed(name).await?.make_sparse().await;
         Ok(())
     }
@@ -311,7 +312,7 @@ impl Cluster {
         Vec::from_iter(peers).join(",")
     }
 
-    /// Records the membership without this member, which stops its clients. Returns the member's data directory.
+    /// Records the membership without this member. Returns the member's data directory.
     pub(super) async fn mark_removed(&self, name: &str) -> anyhow::Result<RemovedData> {
         let data = {
             let mut members = self.inner.members.lock().await;
@@ -322,10 +323,12 @@ impl Cluster {
                 lock: member.sparse_lock.clone(),
             }
         };
-        self.inner
-            .present
-            .send_modify(|present| present.retain(|known| known != name));
         self.record_membership().await?;
         Ok(data)
+    }
+
+    pub(super) fn stop_clients(&self, name: &str) {
+        let present = &self.inner.present;
+        present.send_modify(|present| present.retain(|known| known != name));
     }
 }

@@ -89,6 +89,7 @@ pub(crate) use self::exhaustion::free_bytes;
 pub(crate) use self::exit_watch::ExitWatch;
 pub use self::exits::MemberEnded;
 pub(crate) use self::exits::{ExitAfterFault, MemberExit};
+pub(crate) use self::files::WalPosition;
 pub use self::functions::{Unfit, check_faults};
 use self::lifecycle::{Disruptions, Lifecycle, State};
 use self::listeners::ExtraListener;
@@ -97,7 +98,7 @@ pub use self::listeners::{Listener, TlsIdentity};
 pub use self::logs::LogTail;
 pub use self::member::Life;
 use self::member::{Control, Lineage, Member};
-pub(crate) use self::processes::{ShutdownHang, flag_of};
+pub(crate) use self::processes::{FORCE_NEW_CLUSTER, ShutdownHang, flag_of};
 pub use self::reach::{HitPhase, ReachProbe, Reached};
 pub(crate) use self::recording::{RecordedProcess, Recordings};
 pub(crate) use self::restore::RestoreOptions;
@@ -170,8 +171,8 @@ struct Inner {
     /// The simulated disks. Declared after `members`, so that members are dropped before their disks.
     disks: Option<disks::Disks>,
     ports: std::sync::Mutex<Ports>,
-    removals: std::sync::Mutex<tokio::task::JoinSet<anyhow::Result<()>>>,
-    /// Names of the members that have been started, and not removed.
+    removals: std::sync::Mutex<removal::Removals>,
+    /// Names of the members that have been started, and have not exited after their removal.
     present: watch::Sender<Vec<String>>,
 }
 
@@ -318,7 +319,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Subscribes to the names of the members that have been started and not removed.
+    /// Subscribes to the names of the members that have been started, and have not exited after their removal.
     pub fn present(&self) -> watch::Receiver<Vec<String>> {
         self.inner.present.subscribe()
     }
@@ -383,6 +384,12 @@ impl Cluster {
 
     pub(crate) async fn names_with_removed(&self) -> Vec<String> {
         self.names_where(|member| !member.is_service()).await
+    }
+
+    /// The removed members that are still running.
+    pub(crate) async fn leaving(&self) -> Vec<String> {
+        self.names_where(|member| member.life() == Life::Removed && member.is_running())
+            .await
     }
 
     pub async fn voters(&self) -> Vec<String> {
@@ -454,6 +461,7 @@ impl Cluster {
                 return Ok(());
             };
             member.lifecycle.serve();
+            member.is_being_forced = false;
             member.set_hung(false);
             if let Some(running) = &member.running {
                 running.injected.forget(How::Unheard);
@@ -578,6 +586,7 @@ fn new_member(
         retention: retention::Retention::default(),
         initial_cluster: String::new(),
         existing: false,
+        is_being_forced: false,
         lineage: Lineage::Original,
         alterations: files::Alterations::default(),
         armed_at_start: Vec::new(),

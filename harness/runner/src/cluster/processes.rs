@@ -35,7 +35,7 @@ const STARVED_LIMITS_MAX: u32 = 4;
 /// How long it may take until the exit of a process is noticed.
 pub(super) const EXIT_GRACE: Duration = Duration::from_secs(1);
 
-const FORCE_NEW_CLUSTER: &str = "--force-new-cluster";
+pub(crate) const FORCE_NEW_CLUSTER: &str = "--force-new-cluster";
 
 /// A member did not exit after SIGTERM, and neither a fault nor the machine explains it.
 #[derive(Debug, thiserror::Error)]
@@ -69,6 +69,8 @@ impl Cluster {
         let launch = find_mut(&mut members, name)?.launch(name)?;
         self.note_mixed_restore(&mut members, name).await?;
         let member = find_mut(&mut members, name)?;
+        member.is_being_forced |= flag == Some(FORCE_NEW_CLUSTER);
+        let flag = flag.or(member.is_being_forced.then_some(FORCE_NEW_CLUSTER));
         let data_dir = member.data_dir();
         make_private(&data_dir)?;
         if std::mem::take(&mut member.cut_short) {
@@ -471,7 +473,7 @@ impl Cluster {
     /// members, which depend on them.
     pub async fn broken(&self) -> (Vec<String>, Vec<String>) {
         let members = self.inner.members.lock().await;
-        let up = |m: &Member| m.life() == Life::Up && m.is_running();
+        let up = |m: &Member| m.life() != Life::Down && m.is_running();
         let paused = members.iter().filter(|(_, m)| m.paused && up(m));
         let mut down = Vec::new();
         for (name, member) in &*members {

@@ -2,13 +2,16 @@
 //!
 //! etcd learns of its removal by applying it, or from a peer that rejects its connection. It then logs
 //! [`LEARNED`], stops its raft loop and exits without waiting for clients (`EtcdServer.run` in
-//! server/etcdserver/server.go).
+//! server/etcdserver/server.go). It serves its clients until then. A member that is paused or cut off cannot learn of
+//! its removal, so it stays until it is healed, or until a step or the end of the run needs it gone.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use checker::history::{ExitObstacle, How, NoExit, ObservationRecord};
 use failpoints::process::Handle;
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::ends::InjectedFaults;
@@ -28,6 +31,14 @@ const EXIT_LIMIT: Duration = Duration::from_secs(10);
 
 const POLL: Duration = Duration::from_millis(250);
 
+/// The removed members that are followed in the background.
+#[derive(Default)]
+pub(super) struct Removals {
+    tasks: JoinSet<anyhow::Result<()>>,
+    /// Set once something waits for these members, which no step can heal then.
+    are_awaited: Arc<AtomicBool>,
+}
+
 struct Removal {
     /// Weak, so that dropping the cluster still kills every member at once.
     cluster: Weak<Inner>,
@@ -37,14 +48,13 @@ struct Removal {
     log: LogTail,
     waits: Waits,
     removed_at: u64,
-    /// A condition at the time of the removal that may keep the member from exiting.
-    obstacle: Option<ExitObstacle>,
+    is_awaited: Arc<AtomicBool>,
     has_slow_fsync: bool,
     learn_limit: Duration,
 }
 
 impl Cluster {
-    /// Records that the cluster has removed a member, whose clients then stop. Its exit is awaited in the background.
+    /// Records that the cluster has removed a member. Its exit is awaited in the background, and stops its clients.
     pub(crate) async fn follow_removal(&self, name: &str) -> anyhow::Result<()> {
         if !self.is_running(name).await {
             return self.removed(name).await;
@@ -52,22 +62,26 @@ impl Cluster {
         let log = self.log_tail(name).await?;
         let removal = self.removal_of(name, log, LEARN_LIMIT).await?;
         let data = self.mark_removed(name).await?;
-        if let Some(removal) = removal {
-            let mut removals = self
-                .inner
-                .removals
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
-            removals.spawn(async move {
-                let process = removal.process.clone();
-                removal.wait_or_kill().await?;
-                // Even SIGKILL waits for a stalled fsync.
-                if timeout(POLL, process.exit()).await.is_ok() {
-                    data.make_sparse().await;
-                }
-                Ok(())
-            });
-        }
+        let Some(mut removal) = removal else {
+            // The exit of a remote member cannot be followed.
+            self.stop_clients(name);
+            return Ok(());
+        };
+        let removals = self.inner.removals.lock();
+        let mut removals = removals.unwrap_or_else(PoisonError::into_inner);
+        removal.is_awaited = removals.are_awaited.clone();
+        removals.tasks.spawn(async move {
+            let followed = removal.wait_or_kill().await;
+            if let Some(cluster) = removal.cluster() {
+                cluster.stop_clients(&removal.member);
+            }
+            followed?;
+            // Even SIGKILL waits for a stalled fsync.
+            if timeout(POLL, removal.process.exit()).await.is_ok() {
+                data.make_sparse().await;
+            }
+            Ok(())
+        });
         Ok(())
     }
 
@@ -82,7 +96,7 @@ impl Cluster {
         self.spawn(name, None).await?;
         let removal = self.removal_of(name, log, RESTART_LEARN_LIMIT).await?;
         Ok(async move {
-            if let Some(removal) = removal
+            if let Some(mut removal) = removal
                 && removal.wait_or_kill().await?
             {
                 return Ok(format!(
@@ -118,8 +132,7 @@ impl Cluster {
             log,
             waits,
             removed_at: self.inner.recorder.clock().now(),
-            obstacle: (member.paused.then_some(ExitObstacle::Paused))
-                .or(member.is_cut_off().then_some(ExitObstacle::Network)),
+            is_awaited: Arc::new(AtomicBool::new(true)),
             has_slow_fsync,
             learn_limit: if has_slow_fsync {
                 EXIT_LIMIT
@@ -135,10 +148,20 @@ impl Cluster {
             let removals = self.inner.removals.lock();
             std::mem::take(&mut *removals.unwrap_or_else(PoisonError::into_inner))
         };
-        while let Some(followed) = removals.join_next().await {
+        removals.are_awaited.store(true, Ordering::Relaxed);
+        while let Some(followed) = removals.tasks.join_next().await {
             followed??;
         }
         Ok(())
+    }
+
+    /// The fault that keeps a member from learning of its removal, if it has one.
+    async fn isolating_fault(&self, name: &str) -> anyhow::Result<Option<ExitObstacle>> {
+        if self.is_paused(name).await {
+            return Ok(Some(ExitObstacle::Paused));
+        }
+        let is_cut = self.has_cut_peer_link(name).await?;
+        Ok(is_cut.then_some(ExitObstacle::Network))
     }
 }
 
@@ -148,11 +171,8 @@ impl Removal {
     }
 
     /// Waits for a removed member to exit. If it does not, records that and kills it. Returns whether it was killed.
-    async fn wait_or_kill(mut self) -> anyhow::Result<bool> {
-        let obstacle = match self.obstacle {
-            Some(obstacle) => Some(obstacle),
-            None => self.wait().await?,
-        };
+    async fn wait_or_kill(&mut self) -> anyhow::Result<bool> {
+        let obstacle = self.wait().await?;
         if let (true, Some(cluster)) = (self.process.is_running(), self.cluster()) {
             let inner = &cluster.inner;
             let no_exit = ObservationRecord::NoExit(NoExit {
@@ -181,13 +201,27 @@ impl Removal {
         let mut deadline = began + self.learn_limit;
         let (mut has_learned, mut had_network_fault) = (false, false);
         let (mut disk_operations, mut last_io) = (0, Instant::now());
+        let mut last_fault = None;
         while Instant::now() < deadline {
+            let fault = match self.cluster() {
+                Some(cluster) => cluster.isolating_fault(&self.member).await?,
+                None => return Ok(None),
+            };
+            if fault.is_some() {
+                if self.is_awaited.load(Ordering::Relaxed) {
+                    return Ok(fault);
+                }
+                last_fault = fault;
+            }
             if timeout(POLL, self.process.exit()).await.is_ok() {
                 return Ok(None);
             }
             if !has_learned && self.log.finds(LEARNED)? {
                 has_learned = true;
                 deadline = Instant::now() + EXIT_LIMIT;
+            }
+            if fault.is_some() {
+                deadline = deadline.max(Instant::now() + self.learn_limit);
             }
             let Some(cluster) = self.cluster() else {
                 return Ok(None);
@@ -205,7 +239,9 @@ impl Removal {
         let is_stuck = cluster
             .is_stuck_in_fsync(&self.member, EXIT_LIMIT / 2)
             .await?;
-        Ok(if !has_learned {
+        Ok(if last_fault.is_some() {
+            last_fault
+        } else if !has_learned {
             Some(ExitObstacle::Unaware)
         } else if is_stuck {
             // It would be stuck on any machine.

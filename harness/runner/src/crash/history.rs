@@ -79,8 +79,9 @@ fn read_segments(dir: &Path) -> anyhow::Result<(Recorded, Option<u64>)> {
         }
     }
     all.add_implied_requests();
-    // The recordings end before a restore.
-    Ok((all.split_at_restore().unwrap_or(all), end))
+    // The recordings end before the cluster is replaced.
+    let oldest = all.split_discarded().into_iter().next();
+    Ok((oldest.unwrap_or(all), end))
 }
 
 impl History {

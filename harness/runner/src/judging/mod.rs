@@ -251,8 +251,8 @@ fn read_optional_json<T: DeserializeOwned>(
 /// Judges one segment, without the verdicts of those before it. If the WALs have evidence on its violations, judges it again.
 fn judge_segment<'a>(segment: &'a Segment, run: &mut Run<'a>, seen: Evidence) -> Judgement {
     let judgement = judge_records(segment, run, seen.clone());
-    // After a restore, the WALs are those of another cluster.
-    let (None, None, Some(dir)) = (&segment.wal, &segment.abandoned, &segment.dir) else {
+    // After a cluster was replaced, the WALs are those of another one.
+    let (None, [], Some(dir)) = (&segment.wal, &segment.abandoned[..], &segment.dir) else {
         return judgement;
     };
     let entries = wal::read_from_members(dir, run, &judgement);
@@ -300,14 +300,13 @@ fn judge_records(segment: &Segment, run: &mut Run<'_>, seen: Evidence) -> Judgem
         bugs: known_bugs::of_plan(plan),
         ..Default::default()
     };
-    let mut judgement = match &segment.abandoned {
-        None => checker::judge::judge(run, &options),
-        Some(records) => {
-            let mut discarded = segment.pair_records(records);
-            discarded.about.releases.clone_from(&run.about.releases);
-            checker::judge::judge_restored(run, &mut discarded, &options)
-        }
-    };
+    let mut discarded = Vec::new();
+    for records in &segment.abandoned {
+        let mut history = segment.pair_records(records);
+        history.about.releases.clone_from(&run.about.releases);
+        discarded.push(history);
+    }
+    let mut judgement = checker::judge::judge_with_discarded(run, &mut discarded, &options);
     count_digested(run, &mut judgement);
     judgement
 }

@@ -25,8 +25,8 @@ use crate::system::usage::usage;
 pub(super) struct Segment {
     pub plan: Plan,
     pub recorded: Recorded,
-    /// The history that a restore from a backup has discarded.
-    pub abandoned: Option<Recorded>,
+    /// The histories that a restore from a backup or a forced start has discarded.
+    pub abandoned: Vec<Recorded>,
     pub start: Option<SegmentStart>,
     /// The stored evidence from the WALs.
     pub wal: Option<Vec<WalEntry>>,
@@ -141,9 +141,9 @@ impl Segment {
             start.measured.prepend_to(&mut recorded);
             numbering = std::mem::take(&mut start.numbering);
         }
-        // The two histories may use the same revision for different writes, so each is renumbered by itself.
-        let mut abandoned = recorded.split_at_restore();
-        if let Some(abandoned) = &mut abandoned {
+        // The histories may use the same revision for different writes, so each is renumbered by itself.
+        let mut abandoned = recorded.split_discarded();
+        for abandoned in &mut abandoned {
             dialect::normalise(&plan, abandoned);
         }
         let earlier = start.as_ref().map(|start| &start.checker);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use checker::history::MaintenanceRequest;
+use checker::history::action_traits::Touches;
 use futures_util::future::join_all;
 use scenarios::plan::Action;
 
@@ -29,6 +30,10 @@ impl Nemesis {
                 step + 1,
                 action.name()
             ));
+        }
+        if action.traits().touches(Touches::Cluster) {
+            // A removed member would go on serving the data of the old cluster.
+            cluster.wait_for_removals().await?;
         }
         let running = match action {
             Action::Kill { .. } | Action::Terminate { .. } => self.running(targets).await,
@@ -167,6 +172,7 @@ impl Nemesis {
             }
             Action::DiskFault(fault) => self.disk_fault(step, fault, targets).await,
             Action::DiskHeal { .. } => self.disk_heal(targets).await,
+            Action::DiskSync { .. } => on.each(|member| self.disk_sync(step, member)).await,
             Action::Heal => self.heal().await,
             Action::ClientsPause => silent(self.clients.pause()).await,
             Action::ClientsResume => {

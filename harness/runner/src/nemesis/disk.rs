@@ -57,6 +57,15 @@ impl Nemesis {
         Ok(text.join("; "))
     }
 
+    pub(super) async fn disk_sync(&self, step: usize, member: &str) -> anyhow::Result<String> {
+        // A member that is starting has yet to create its files.
+        self.admin.wait_ready(member, super::RESTART_LIMIT).await?;
+        let disk = Route::Disk(member.to_owned());
+        self.verify_route(step, "disk_sync", disk).await?;
+        self.admin.cluster().sync_disk(member).await?;
+        Ok(String::new())
+    }
+
     pub(super) async fn disk_fault(
         &self,
         step: usize,

@@ -47,7 +47,9 @@ impl Nemesis {
                 .record_files(target, FileChange::Unprotected)
                 .await?;
         }
-        Ok(unprotected(&done))
+        Ok(format!("{done}; {}", FaultAction::UNPROTECTED)
+            .trim_start_matches("; ")
+            .to_owned())
     }
 
     /// Waits until every majority has an intact voter with all that `targets` have acknowledged. Returns whether it does.
@@ -92,11 +94,4 @@ impl Nemesis {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
-}
-
-/// Adds to a step's description that the data is unprotected.
-pub(super) fn unprotected(detail: &str) -> String {
-    format!("{detail}; {}", FaultAction::UNPROTECTED)
-        .trim_start_matches("; ")
-        .to_owned()
 }

@@ -4,17 +4,17 @@
 //! #14174). If a peer lagged or a fault overlapped the addition, the member is started again, and the summary quotes
 //! the first exit. Otherwise the exit violates `process-stays-up`.
 //!
-//! After `member_remove`, the run continues while the member exits. It is not polled, since that could trigger
-//! etcd's PR 22188. A member that logs its removal and keeps running is a `no-exit` violation (under `slow_fsync`, etcd
-//! #14338). It is killed without a violation if it does not log its removal within 3 s, is paused, cut off or starved,
+//! After `member_remove`, the run continues while the member exits, and so do its clients. It is not polled, since that
+//! could trigger etcd's PR 22188. A member that logs its removal and keeps running is a `no-exit` violation (under
+//! `slow_fsync`, etcd #14338). It is killed without a violation if it does not log its removal within 3 s, is starved,
 //! has a fault that is still armed, is held by `delay_threads` for a quarter of the time, cannot reach a peer, or waits
-//! for the machine's disk. The summary then says why.
+//! for the machine's disk. The summary then says why. No time limit runs while it is paused or cut off.
 
 use std::time::Duration;
 
 use anyhow::bail;
 use api::errors::is_member_not_found;
-use checker::history::{ClusterRequest, FileChange, Purpose, Request, Response};
+use checker::history::{ClusterRequest, Purpose, Request, Response};
 use futures_util::future::{join_all, try_join_all};
 use scenarios::plan::{DelayThreads, Plan, SurveyScope};
 use scenarios::stores::{Feature, lacks};
@@ -183,35 +183,6 @@ impl Nemesis {
         };
         let (outcome, ()) = tokio::try_join!(exit, reads)?;
         Ok(outcome)
-    }
-
-    /// Kills all members, and restarts one as a cluster of its own.
-    pub(super) async fn force_new_cluster(&self, member: &str) -> anyhow::Result<String> {
-        let cluster = self.admin.cluster();
-        let was_removed = cluster.was_removed(member).await;
-        if was_removed {
-            cluster.prepare_removed(member, true).await?;
-        }
-        self.kill_all().await?;
-        for other in cluster.names().await {
-            if other != member {
-                cluster.removed(&other).await?;
-            }
-        }
-        if was_removed {
-            // It lacks the writes since its removal.
-            cluster
-                .record_files(member, FileChange::Unprotected)
-                .await?;
-        }
-        let done = self
-            .restart(member, Some("--force-new-cluster"), true)
-            .await?;
-        Ok(if was_removed {
-            super::files::unprotected(&done)
-        } else {
-            done
-        })
     }
 
     /// Undoes every fault, and waits until all members serve and have caught up.

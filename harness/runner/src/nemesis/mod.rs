@@ -57,6 +57,7 @@ mod execute;
 mod expectations;
 mod failures;
 mod files;
+mod force;
 mod ineffective;
 mod inspect;
 mod members;

@@ -103,6 +103,7 @@ impl Nemesis {
         let mut names = cluster.names().await;
         if matches!(shape, Shape::Isolate | Shape::OneWay) {
             names.extend(cluster.linked_services());
+            names.extend(cluster.leaving().await);
         }
         let mut to = match to {
             Some(to) => Some(self.resolve(to).await?),

@@ -180,6 +180,7 @@ impl Nemesis {
                 self.verify_claim(claim, within, read).await?
             });
         }
+        details.extend(self.report_borrowed_token(step, member).await?);
         if step
             .call
             .as_ref()
@@ -190,6 +191,23 @@ impl Nemesis {
             tokio::time::sleep(Duration::from_secs(now.as_secs() + 1) - now).await;
         }
         Ok(details.join("; "))
+    }
+
+    /// A client of only this member could not have sent the step's requests, if their token came from another.
+    async fn report_borrowed_token(
+        &self,
+        step: &RequestStep,
+        member: &str,
+    ) -> anyhow::Result<Option<String>> {
+        let root = self.admin.auth_is_on().then_some("root");
+        let user = step.user.as_deref().or(root);
+        let Some(issuer) = user.and_then(|user| self.admin.token_issuer(member, user)) else {
+            return Ok(None);
+        };
+        let why = format!("it rejected the login, so the token came from {issuer}");
+        let what = format!("a login at {member}");
+        self.admin.recorder().note_left_out(&what, &why).await?;
+        Ok(Some(format!("{member}: {why}")))
     }
 
     /// Repeats a request for `time`. The step fails unless an attempt can have reached the member.

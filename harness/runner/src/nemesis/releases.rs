@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::bail;
 use checker::history::MaintenanceRequest::{DowngradeCancel, DowngradeEnable, DowngradeValidate};
 use checker::history::{MaintenanceRequest, Purpose, Request};
+use scenarios::plan::StoreKind;
 use semver::Version;
 
 use super::{Nemesis, STEP_LIMIT};
@@ -99,12 +100,16 @@ impl Nemesis {
     }
 
     /// Waits until every member knows that the cluster version matches the release they run, and that no downgrade is
-    /// in progress. Until then, a member of the next release, or any new member, may be unable to join.
+    /// in progress. Until then, a member of the next release, or any new member, may be unable to join. Members that
+    /// have a storage version must also have migrated to it, or else a downgrade would skip its check of the WAL.
     pub(super) async fn wait_cluster_version(&self) -> anyhow::Result<String> {
         let cluster = self.admin.cluster();
         let release = cluster.release().await?;
         let version = format!("{}.{}", release.major, release.minor);
         let signs = ["to", "cluster-version"].map(|field| format!("\"{field}\":\"{version}\""));
+        let has_storage_version = minor(&release) >= FIRST_WITH_DOWNGRADE
+            && cluster.options().store.kind != StoreKind::Embedded;
+        let storage_version = minor(&release).to_string();
         let start = Instant::now();
         for member in cluster.names().await {
             let mut tail = cluster.log_tail(&member).await?;
@@ -119,12 +124,19 @@ impl Nemesis {
                     }
                 })?;
                 let status = self.admin.status(Purpose::Nemesis, 0, &member).await?;
-                if known && status.is_some_and(|status| status.downgrade_to.is_empty()) {
-                    break;
-                }
+                let status = status.filter(|status| known && status.downgrade_to.is_empty());
+                let missing = match status {
+                    None => "cluster",
+                    Some(status)
+                        if has_storage_version && status.storage_version != storage_version =>
+                    {
+                        "storage"
+                    }
+                    Some(_) => break,
+                };
                 cluster.ensure_alive(&member).await?;
                 if start.elapsed() > VERSION_LIMIT {
-                    bail!("{member} did not report cluster version {version}");
+                    bail!("{member} did not report {missing} version {version}");
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
             }

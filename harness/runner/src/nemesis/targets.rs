@@ -1,13 +1,13 @@
 //! Resolves the target of a step to members.
 
 use anyhow::{anyhow, bail};
-use checker::history::action_traits::Selects;
+use checker::history::action_traits::{Selects, TargetState, Touches};
 use scenarios::plan::{Action, Target};
 
 use super::{Nemesis, STEP_LIMIT};
 
 impl Nemesis {
-    /// Fails if a step's target selects no current member.
+    /// Fails if a step's target selects no member on which it can act.
     pub(super) async fn check_targets(
         &self,
         action: &Action,
@@ -22,6 +22,12 @@ impl Nemesis {
         for target in targets {
             let cluster = self.admin.cluster();
             let is_allowed = if cluster.was_removed(target).await {
+                let traits = action.traits();
+                let needs_process = traits.touches(Touches::Links) && !undoes_a_fault
+                    || matches!(traits.target, TargetState::Running | TargetState::Serving);
+                if needs_process && !cluster.is_running(target).await {
+                    bail!("{target} is not a member of the cluster at this step, and has exited");
+                }
                 action.applies_to_removed()
             } else if action.traits().selects(Selects::Joining) && !members.contains(target) {
                 cluster.await_member(target).await?;

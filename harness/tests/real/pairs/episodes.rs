@@ -116,7 +116,8 @@ const SEQUENCES: [(&str, &str, &str); 22] = [
         "disk_fault",
         "",
         "do = 'disk_fault', target = 'm1', fault = 'slow', kind = 'slow_fsync', for = '10 ms', paths = '*.wal'
-        do = 'disk_heal', when = { hit = 'slow' }, target = 'm1'",
+        do = 'disk_heal', when = { hit = 'slow' }, target = 'm1'
+        do = 'disk_sync', target = 'm1'",
     ),
     (
         "arm",

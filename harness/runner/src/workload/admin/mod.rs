@@ -58,6 +58,7 @@ pub struct Admin {
     auth_on: Arc<AtomicBool>,
     client_auth: Arc<ClientAuth>,
     sessions: Sessions,
+    token_issuers: Arc<std::sync::Mutex<tokens::TokenIssuers>>,
     permissions: Arc<Mutex<Permissions>>,
     left: Leftovers,
     recent_writes: Arc<RecentWrites>,
@@ -122,6 +123,7 @@ impl Admin {
             auth_on: Arc::default(),
             client_auth: Arc::default(),
             sessions: Arc::default(),
+            token_issuers: Arc::default(),
             permissions: Arc::default(),
             left: Leftovers::default(),
             recent_writes: Arc::default(),
@@ -139,6 +141,7 @@ impl Admin {
     pub fn apart(&self) -> Self {
         Self {
             sessions: Arc::default(),
+            token_issuers: Arc::default(),
             ..self.clone()
         }
     }

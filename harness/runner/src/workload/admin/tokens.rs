@@ -1,10 +1,16 @@
 //! Obtains auth tokens, and finds out whether a member still accepts them.
 
+use std::collections::HashMap;
+use std::sync::{MutexGuard, PoisonError};
+
 use api::errors::{is_auth_old_revision, is_invalid_auth_token, is_learner};
 use checker::history::{Bytes, Outcome, Purpose, RangeRequest, Request};
 use client::rpc::{Credentials, Session};
 
 use super::Admin;
+
+/// For each member and user whose token is borrowed, the voter that issued it.
+pub(super) type TokenIssuers = HashMap<(String, String), String>;
 
 impl Admin {
     /// Gives a session with `member` a token of `user`. A learner rejects logins, but accepts a token from a voter.
@@ -26,6 +32,7 @@ impl Admin {
             )
             .await?;
         if !matches!(&outcome, Outcome::Error { code, message, .. } if is_learner(*code, message)) {
+            self.token_issuers().remove(&(member.into(), user.into()));
             return Ok(outcome);
         }
         let elsewhere = self.log_in_elsewhere(session, round, member, user).await?;
@@ -65,10 +72,23 @@ impl Admin {
                 .await?;
             if outcome.response().is_some() {
                 session.copy_token_from(&voter_session);
+                let owner = (member.to_owned(), user.to_owned());
+                self.token_issuers().insert(owner, voter);
                 return Ok(Some(outcome));
             }
         }
         Ok(None)
+    }
+
+    /// The other member that issued the token which `user` sends to `member`, if one did.
+    pub(crate) fn token_issuer(&self, member: &str, user: &str) -> Option<String> {
+        let owner = (member.to_owned(), user.to_owned());
+        self.token_issuers().get(&owner).cloned()
+    }
+
+    fn token_issuers(&self) -> MutexGuard<'_, TokenIssuers> {
+        let issuers = self.token_issuers.lock();
+        issuers.unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Reads through a member as root, so that root has a token for it. Returns whether the read succeeded.

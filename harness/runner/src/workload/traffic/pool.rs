@@ -100,7 +100,7 @@ impl ClientPool {
     }
 }
 
-/// Runs a client from its member's first start until the member is removed or traffic ends.
+/// Runs a client from its member's first start until the member exits after its removal, or traffic ends.
 async fn while_present<F>(
     admin: Admin,
     shared: Shared,
