@@ -129,6 +129,7 @@ fn files() -> Vec<(&'static str, &'static str)> {
         "rolling-restore",
         "force-removed",
         "remove-leader",
+        "removed-leader-reads",
         "lease-clock",
         "two-snapshots",
         "replace-member",

@@ -66,6 +66,7 @@ fn every_scenario_has_a_plan_for_ten_minutes() {
             "rolling-restore",
             "force-removed",
             "remove-leader",
+            "removed-leader-reads",
             "replace-member",
             "recovery",
             "recovery-eager",

@@ -41,6 +41,7 @@ mod nemeses;
 mod operators;
 mod overlapping;
 mod pairs;
+mod plan_effects;
 mod printed;
 mod recipes;
 mod regressions;

@@ -448,6 +448,7 @@ fn built_in() -> Vec<Bug> {
         "security",
         "availability",
         "membership",
+        "recent",
         "embedded",
     ];
     let parse = |(file, text)| match parse(file, text) {

@@ -102,6 +102,7 @@ mod tests {
             "PR 11308",
             "PR 13946",
             "PR 14429",
+            "PR 22655",
             "21636",
         ];
         let mut triggered = Vec::new();
