@@ -39,7 +39,7 @@ pub use self::planned::failure_reason;
 use self::rest::{RejudgedFinding, Rest};
 use crate::checks;
 use crate::history::{Purpose, Request, SCHEMA_MAJOR, SCHEMA_MINOR};
-use crate::known::{self, KnownBug, Rejudged};
+use crate::known::{KnownBug, Rejudged};
 use crate::linearizable::{self, Details};
 use crate::run::{LeftOut, Names, OperationId, OptionalRule, Run};
 use crate::transactions::{self, SecondOpinion};
@@ -273,13 +273,12 @@ fn judge_reports(
 ) -> Judgement {
     let mut seen = options.seen.clone();
     seen.retain(|(guarantee, _)| reports.iter().any(|report| report.guarantee == *guarantee));
-    let mut all: Vec<_> = reports.iter().flat_map(CheckReport::violations).collect();
-    all.extend(seen.iter().map(|(_, finding)| finding));
-    let bugs = known::possible_bugs(run, &all, &options.bugs);
-    let rest = if all.is_empty() {
+    let bugs = &options.bugs;
+    let mut violations = reports.iter().flat_map(CheckReport::violations);
+    let rest = if seen.is_empty() && violations.next().is_none() {
         Rest::default()
     } else {
-        Rest::of(run, options, &bugs, reports)
+        Rest::of(run, options, bugs, reports)
     };
 
     let mut findings = rest.findings(run, reports);
@@ -287,8 +286,7 @@ fn judge_reports(
         RejudgedFinding::new(run, *guarantee, finding, Rejudged::Impossible)
     }));
     let violations: Vec<_> = findings.iter().map(|found| found.violation(run)).collect();
-    let other_bugs = rest.without_own_scenarios(&bugs);
-    let mut rulings = rulings::rule(run, &violations, &other_bugs, &rest, needs_dropped_write);
+    let mut rulings = rulings::rule(run, &violations, bugs, &rest, needs_dropped_write);
 
     let mut reports = reports.to_vec();
     let mut listed = listed_options(run, options);
@@ -363,7 +361,7 @@ fn judge_reports(
         summary: String::new(),
         known: rulings.known,
         new: rulings.new,
-        possible: rulings.possible,
+        possible: rulings.possible.into_iter().collect(),
         guarantee,
         checks,
         operations: operations(run),

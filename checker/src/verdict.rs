@@ -62,6 +62,10 @@ pub struct Known {
     /// scenario on this release. Another bug could cause the same violations.
     #[serde(default, skip_serializing_if = "is_default")]
     pub likely: bool,
+    /// Whether a regression could have left the same evidence: the store is the user's own build, the user does not accept the
+    /// bug, and a match lacks its cause. That is the same frames of a crash, accesses of a data race, or missing sync.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub only_resembles: bool,
     /// Whether the evidence fits other listed bugs equally well.
     #[serde(default, skip_serializing_if = "is_default")]
     pub ambiguous: bool,
@@ -451,7 +455,7 @@ exits! {
     Liveness = 3 "no safety violation, but the cluster did not recover in time";
     Inconclusive = 2 "inconclusive: interrupted, missing data or too little coverage";
     NothingRan = 4 "nothing ran";
-    Known = 5 "violations, all explained by known bugs of this release";
+    Known = 5 "violations, all of which match known bugs of this release";
     CommandFailed = 6 "your command failed, but the store kept its guarantees";
     Holds = 0 "all applicable checks passed";
 }

@@ -17,10 +17,6 @@ const GAUGES: [&str; 5] = ["keys", "members", "members_judged", "slowest_ms", "v
 
 /// Prepares a part's judgement for later reports, which lack its records. Findings start with `label`, and cite nothing.
 pub(crate) fn labelled(mut part: Judgement, label: &str) -> Judgement {
-    let by_scenario = part
-        .known
-        .iter()
-        .rfind(|known| known.likely && part.new == 0);
     for check in &mut part.checks {
         if matches!(check.verdict, Verdict::Violated | Verdict::Inconclusive) {
             check.summary = format!("{label}: {}", check.summary);
@@ -31,9 +27,6 @@ pub(crate) fn labelled(mut part: Judgement, label: &str) -> Judgement {
             finding.title = format!("{label}: {}", finding.title);
             finding.operations.clear();
             finding.observations.clear();
-            if finding.kind.is_some() && finding.issue.is_none() {
-                finding.issue = by_scenario.map(|known| known.issue.clone());
-            }
         }
     }
     part

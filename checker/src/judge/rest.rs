@@ -20,8 +20,8 @@ use crate::history::words::{and, moment};
 use crate::history::{Asked, ObservationRecord, ProcessEventKind};
 use crate::known::defects::{self, Occurrence};
 use crate::known::{
-    self, BugCause, Excuse, Frequency, KnownBug, Members, Names, Part, Rejudged, Violation,
-    leader_before, revocations,
+    self, BugCause, Excuse, KnownBug, Members, Names, Part, Rejudged, Violation, leader_before,
+    revocations,
 };
 use crate::run::{Damage, Run, WalEntry};
 use crate::verdict::{CheckReport, Finding, FindingKind, Guarantee, Verdict};
@@ -307,17 +307,6 @@ impl<'b> Rest<'b> {
         let mut down = self.lost_members();
         down.retain(|member| voters.contains(member.as_str()) && has_exited(member));
         2 * down.len() >= voters.len()
-    }
-
-    /// These bugs, of which those that have damaged a member can no longer explain a violation by their scenario.
-    pub(super) fn without_own_scenarios(&self, bugs: &[KnownBug]) -> Vec<KnownBug> {
-        let mut bugs = bugs.to_vec();
-        for bug in &mut bugs {
-            if self.has_occurred(&bug.name) {
-                bug.here = Frequency::Unknown;
-            }
-        }
-        bugs
     }
 
     pub(super) fn has_occurred(&self, bug: &str) -> bool {

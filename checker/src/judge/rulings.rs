@@ -7,15 +7,16 @@ use std::collections::BTreeSet;
 use super::excuses::{self, Cause};
 use super::no_fsync::NoFsync;
 use super::rest::{Owner, Rest};
-use crate::known::{self, Attribution, BugCause, Excuse, KnownBug, Rejudged, Unmatched, Violation};
+use crate::known::{self, BugCause, BugExcuse, Excuse, KnownBug, Rejudged, Violation};
 use crate::run::Run;
 use crate::verdict::{Guarantee, Known};
 
 pub(super) enum Ruling {
-    /// The violation belongs to the damage of the bug with this name, matches one of its signatures, or follows from a match.
+    /// The violation belongs to the damage of the bug with this name, matches one of its signatures, follows from a match,
+    /// or occurred in its scenario.
     Known(String),
     SetAside(Cause),
-    /// The scenario's bugs explain the violation, or it was ruled on in an earlier part of the run.
+    /// The violation was ruled on in an earlier part of the run.
     Stands,
     /// The violation is new. It has the symptom of the bugs with these names, if any.
     New(Vec<String>),
@@ -31,7 +32,7 @@ pub(super) struct Rulings {
     /// The number of violations that no known bug explains.
     pub(super) new: u64,
     /// Bugs that occasionally cause the new violations in this scenario.
-    pub(super) possible: Vec<String>,
+    pub(super) possible: BTreeSet<String>,
     /// The guarantees whose checks are expected to be inconclusive after the known bugs of this run.
     pub(super) tainted: BTreeSet<Guarantee>,
     /// Whether a violation belongs to a known bug because that has damaged a member.
@@ -67,10 +68,20 @@ pub(super) fn rule(
     let is_unsynced =
         |violation: &Violation<'_>| no_fsync.explains(violation.guarantee, violation.finding);
     // A failed expectation of a damaged member may still match the signature of another bug.
-    let attributions = known::attribute(run, violations, bugs, |violation| {
+    let mut attributions = known::attribute(run, violations, bugs, |violation| {
         is_unsynced(violation)
             || violation.rejudged == Rejudged::Gone && bug_of_damage(violation).is_some()
     });
+    let kinds: Vec<_> = violations
+        .iter()
+        .flat_map(|violation| violation.finding.kinds())
+        .map(|kind| kind.what.as_str())
+        .collect();
+    for (violation, attribution) in violations.iter().zip(&mut attributions) {
+        if attribution.is_none() && !is_unsynced(violation) && bug_of_damage(violation).is_none() {
+            *attribution = known::attribute_by_scenario(run, violation, bugs, &kinds);
+        }
+    }
     let cases: Vec<_> = violations.iter().zip(&attributions).collect();
     let excuses = gather_excuses(run, &cases, rest, needs_dropped_write);
     let excuse_for = |violation: &Violation<'_>| match rest.owner(run, violation) {
@@ -82,26 +93,8 @@ pub(super) fn rule(
                 .cause,
         ),
     };
-    let unmatched: Vec<_> = cases
-        .iter()
-        .filter_map(|(violation, attribution)| match attribution {
-            Attribution::Matched(_) => None,
-            Attribution::Candidates(candidates) => Some(Unmatched {
-                violation,
-                candidates,
-                has_excuse: is_unsynced(violation)
-                    || violation.finding.facts.observed_rule.is_some()
-                    || excuse_for(violation).is_some()
-                    || bug_of_damage(violation).is_some(),
-            }),
-        })
-        .collect();
-    let (by_scenario, possible) = known::attribute_by_scenario(run, &unmatched, bugs);
 
-    let mut rulings = Rulings {
-        possible,
-        ..Rulings::default()
-    };
+    let mut rulings = Rulings::default();
     let undoing = excuses::of_undone_writes(run);
     let mut set_aside = BTreeSet::new();
     for (violation, attribution) in cases {
@@ -113,7 +106,7 @@ pub(super) fn rule(
                 .push(excuse.map_or(Ruling::New(Vec::new()), Ruling::SetAside));
             continue;
         }
-        if let (Some(cause), Attribution::Candidates(_)) = (bug_of_damage(violation), attribution) {
+        if let (Some(cause), None) = (bug_of_damage(violation), attribution) {
             rulings.has_damaged_member = true;
             let ruling = rulings.attribute(violation, cause);
             rulings.each.push(ruling);
@@ -122,20 +115,16 @@ pub(super) fn rule(
         // A violation that a bug of this run is known to cause stays attributed to it. But once the plan has undone
         // committed writes, a sound store's responses look like those of a bug that damages nothing.
         let is_undone = undoing.iter().any(|excuse| excuse.covers(violation));
-        let is_expected = attribution.excuses().iter().any(|excuse| {
+        let is_expected = attribution.as_ref().is_some_and(|excuse| {
             let bug = excuse.cause.bug;
-            let has_occurred = matches!(attribution, Attribution::Matched(_))
-                || by_scenario.iter().any(|known| known.issue == bug.name);
-            has_occurred
-                && bug.breaks.contains(&violation.guarantee)
-                && (bug.damages_state() || !is_undone)
+            bug.breaks.contains(&violation.guarantee) && (bug.damages_state() || !is_undone)
         });
         let ruling = match (excuse_for(violation), attribution) {
             (Some(cause), _) if !is_expected => {
                 set_aside.insert(violation.guarantee);
                 Ruling::SetAside(cause.clone())
             }
-            (_, Attribution::Matched(excuse)) => {
+            (_, Some(excuse)) => {
                 let bug = excuse.cause.bug;
                 if violation.guarantee != Guarantee::Recovers {
                     rulings
@@ -144,24 +133,19 @@ pub(super) fn rule(
                 }
                 rulings.attribute(violation, &excuse.cause)
             }
-            (_, Attribution::Candidates(candidates))
-                if let Some(rule) = &violation.finding.facts.observed_rule
-                    && (candidates.is_empty() || by_scenario.is_empty()) =>
-            {
+            (_, None) if let Some(rule) = &violation.finding.facts.observed_rule => {
                 Ruling::Changed(rule.clone())
             }
-            (_, Attribution::Candidates(_)) if !by_scenario.is_empty() => Ruling::Stands,
-            (_, Attribution::Candidates(_)) => {
+            (_, None) => {
                 rulings.new += 1;
+                let possible = known::possible_bugs(run, violation, bugs, &kinds);
+                rulings.possible.extend(possible);
                 let mut resembled = known::resembled(run, violation, bugs);
                 resembled.retain(|bug| !rest.has_occurred(bug));
                 Ruling::New(resembled)
             }
         };
         rulings.each.push(ruling);
-    }
-    for known in by_scenario {
-        add_known(&mut rulings.known, known);
     }
     let has_occurred = |bug: &&KnownBug| rulings.known.iter().any(|known| known.issue == bug.name);
     if bugs
@@ -176,7 +160,7 @@ pub(super) fn rule(
 
 fn gather_excuses(
     run: &Run<'_>,
-    cases: &[(&Violation<'_>, &Attribution<'_>)],
+    cases: &[(&Violation<'_>, &Option<BugExcuse<'_>>)],
     rest: &Rest<'_>,
     needs_dropped_write: bool,
 ) -> Vec<Excuse<Cause>> {
@@ -189,11 +173,9 @@ fn gather_excuses(
         if facts.assumes.is_some() || facts.observed_rule.is_some() {
             continue;
         }
-        for bug in attribution.excuses() {
+        if let Some(bug) = attribution {
             proven.extend(excuses::of_bug(violation, bug));
-        }
-        if attribution.excuses().is_empty()
-            && rest.owner(run, violation).is_none()
+        } else if rest.owner(run, violation).is_none()
             && !recorded.iter().any(|excuse| excuse.covers(violation))
         {
             proven.extend(excuses::of_violation(run, violation));
@@ -205,7 +187,10 @@ fn gather_excuses(
 /// Adds a bug to a list that has each bug once.
 pub(super) fn add_known(list: &mut Vec<Known>, bug: Known) {
     match list.iter_mut().find(|known| known.issue == bug.issue) {
-        Some(known) => known.answers += bug.answers,
+        Some(known) => {
+            known.answers += bug.answers;
+            known.only_resembles |= bug.only_resembles;
+        }
         None => list.push(bug),
     }
 }

@@ -72,8 +72,10 @@ pub(crate) fn sentence(judgement: &Judgement, tainted: &BTreeSet<Guarantee>) -> 
             None => verdict.to_owned(),
         };
     }
-    let (likely, sure): (Vec<&Known>, Vec<&Known>) =
-        judgement.known.iter().partition(|known| known.likely);
+    let (likely, sure): (Vec<&Known>, Vec<&Known>) = judgement
+        .known
+        .iter()
+        .partition(|known| known.likely || known.only_resembles);
     let mut parts = Vec::new();
     if !sure.is_empty() {
         let sentences = sure
@@ -84,17 +86,18 @@ pub(crate) fn sentence(judgement: &Judgement, tainted: &BTreeSet<Guarantee>) -> 
     }
     if !likely.is_empty() {
         let names: Vec<_> = likely.iter().map(|known| known.issue.as_str()).collect();
-        let ambiguous = likely.iter().all(|known| known.ambiguous);
         let sentences = likely
             .iter()
             .map(|bug| format!("{} ({})", bug.title, bug.state));
         let sentences = Vec::from_iter(sentences);
         let who = match names.as_slice() {
-            [only] => format!("{only} does"),
-            names if ambiguous => format!("{} does", names.join(" or ")),
-            names => format!("{} do", and(names)),
+            names if likely.iter().any(|known| known.only_resembles) => {
+                format!("and resembles {}", and(names))
+            }
+            [only] => format!("as {only} does"),
+            names => format!("as {} do", and(names)),
         };
-        parts.push(format!(", as {who}: {}", sentences.join("; ")));
+        parts.push(format!(", {who}: {}", sentences.join("; ")));
     }
     let named = |wanted: &dyn Fn(&CheckReport) -> bool| {
         let checks = judgement.checks.iter().filter(|check| wanted(check));

@@ -420,12 +420,3 @@ pub(crate) fn suspected<'b>(
             .1,
     )
 }
-
-/// Whether the run would show this defect of a member.
-pub(super) fn can_show(run: &Run<'_>, symptom: DefectSymptom, member: &str) -> bool {
-    if symptom.is_in_files() {
-        unrecorded_since(run, symptom, member, 0).is_none()
-    } else {
-        released::has_defects(run)
-    }
-}

@@ -2,7 +2,7 @@
 //!
 //! This attributes nothing. The violation stays new, and so does the exit code.
 
-use super::attribution::KnownBug;
+use super::attribution::{Frequency, KnownBug};
 use super::defects;
 use super::members::involved;
 use crate::run::Run;
@@ -78,6 +78,13 @@ fn signature_evidence(
 ) -> Option<Evidence> {
     bug.signatures()
         .filter(|signature| !signature.what.is_empty() || bug.breaks.contains(&guarantee))
+        // Most violations follow a kill or a snapshot, so such events say little outside the bug's own scenarios.
+        .filter(|signature| {
+            bug.here != Frequency::Unknown
+                || signature.identifies_crash()
+                || !signature.has_trigger()
+                || signature.names_cause(run, finding)
+        })
         .filter(|signature| signature.matches(run, guarantee, finding))
         .map(|signature| Evidence::Signature {
             preconditions: signature.after.len(),

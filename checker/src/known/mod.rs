@@ -1,6 +1,9 @@
 //! Decides whether a finding is a known bug, and whether two findings are the same failure. Every command uses
 //! this module; the bugs themselves are data (`scenarios/bugs`).
 //!
+//! One run cannot tell a bug from a regression with the same symptom. So on a user's own build, a failure
+//! [only resembles](crate::verdict::Known::only_resembles) the bug that it matches, unless its evidence is the cause.
+//!
 //! | term | meaning |
 //! | --- | --- |
 //! | defect | what is wrong with one member's state, recorded with a [`DefectSymptom`](crate::history::DefectSymptom) |
@@ -26,7 +29,6 @@ mod fingerprints;
 #[doc(hidden)]
 pub mod fixed;
 mod likeness;
-mod loss;
 mod members;
 mod preconditions;
 mod releases;
@@ -37,8 +39,7 @@ mod target;
 
 pub use crate::run::MemberRelease;
 pub(crate) use attribution::{
-    Attribution, BugCause, BugExcuse, Unmatched, attribute, attribute_by_scenario, possible_bugs,
-    resembled,
+    BugCause, BugExcuse, attribute, attribute_by_scenario, possible_bugs, resembled,
 };
 pub use attribution::{Frequency, KnownBug};
 pub use context::has_served;

@@ -2,15 +2,12 @@
 //!
 //! The member that produced a finding must have run an affected release at that time. For a signature with
 //! preconditions, any time since the last of them counts, and for attribution by scenario any earlier time. After
-//! `refused-read-in-txn` and `promoted-in-upgrade` every member counts, because affected members can outvote a correct
-//! one. After `compacted-delete` the sender of a snapshot counts, because a snapshot lacks what its compaction dropped.
+//! a precondition that can affect a majority, or reach others in a snapshot, every member counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::preconditions::all_effects;
-use crate::checks::allowed::CLOCKS_NS;
-use crate::history::{EffectKind, Request, TxnOp};
-use crate::run::{MemberRelease, Op, Run, released};
+use crate::history::{Request, TxnOp};
+use crate::run::{MemberRelease, Op, Run};
 use crate::verdict::Finding;
 
 /// Selects the member processes of which at least one must run an affected release for a finding to be a known bug.
@@ -23,8 +20,6 @@ pub(super) enum Scope {
     ProducersSince(u64),
     /// The processes of all members, back to this time.
     ClusterSince(u64),
-    /// Like [`Self::ProducersSince`], and if a producer has received a snapshot since, also the members that sent one.
-    SendersSince(u64),
 }
 
 /// The member processes that may have caused a finding, each with the release that it ran. `scope` says which members
@@ -44,16 +39,11 @@ pub(super) fn processes<'r>(
         let members: BTreeSet<_> = all.iter().map(|process| process.member.as_str()).collect();
         producers = members.into_iter().map(|member| (member, at)).collect();
     }
-    if let Scope::SendersSince(since) = scope {
-        producers.extend(snapshot_senders(run, &producers, since));
-    }
     let mut found = Vec::new();
     for (member, until) in producers {
         let since = match scope {
             Scope::Producers => until,
-            Scope::ProducersSince(since)
-            | Scope::ClusterSince(since)
-            | Scope::SendersSince(since) => since,
+            Scope::ProducersSince(since) | Scope::ClusterSince(since) => since,
         };
         let latest_first = all.iter().rev().filter(|process| process.since < u64::MAX);
         for process in
@@ -66,35 +56,6 @@ pub(super) fn processes<'r>(
         }
     }
     Some(found)
-}
-
-/// The members whose snapshots can have reached the producers from `since` on, each with the time at which it sent one.
-fn snapshot_senders<'r>(
-    run: &'r Run<'_>,
-    producers: &[(&str, u64)],
-    since: u64,
-) -> Vec<(&'r str, u64)> {
-    let of_kind = |kind| {
-        let effects = all_effects(run).iter();
-        effects.filter(move |effect| effect.effect == kind && effect.at >= since)
-    };
-    let Some(received) = of_kind(EffectKind::ReceivedSnapshot).rfind(|effect| {
-        producers
-            .iter()
-            .any(|(member, until)| effect.member == *member && effect.at <= *until)
-    }) else {
-        return Vec::new();
-    };
-    if !released::has_sent_snapshots(run) {
-        let processes = run.about.releases.iter();
-        return processes
-            .map(|process| (process.member.as_str(), received.at))
-            .collect();
-    }
-    of_kind(EffectKind::SendingSnapshot)
-        .filter(|sent| sent.at <= received.at.saturating_add(CLOCKS_NS))
-        .map(|sent| (sent.member.as_str(), sent.at))
-        .collect()
 }
 
 /// Whether members ran different releases at this time.
@@ -144,52 +105,4 @@ fn is_in_txn(op: &Op<'_>, request: &str) -> bool {
         TxnOp::Delete(_) => request == "delete",
         TxnOp::Txn(_) => false,
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::history::{Effect, ObservationRecord, SCHEMA_MINOR};
-    use crate::run::{About, Recorded, Records};
-
-    #[test]
-    fn another_release_counts_only_if_its_snapshot_reached_the_producer() {
-        let releases_after = |snapshot: Option<(&str, &str, u64)>| {
-            let effects = snapshot.into_iter().flat_map(|(sender, receiver, at)| {
-                [
-                    Effect::new(at, sender, EffectKind::SendingSnapshot),
-                    Effect::new(at, receiver, EffectKind::ReceivedSnapshot),
-                ]
-            });
-            let recorded = Recorded {
-                observations: Records::whole(effects.map(ObservationRecord::Effect).collect()),
-                ..Recorded::default()
-            };
-            let releases = [("m1", "old"), ("m2", "new"), ("m3", "new")];
-            let releases = releases.map(|(member, release)| MemberRelease {
-                member: member.into(),
-                release: release.into(),
-                ..MemberRelease::default()
-            });
-            let about = About {
-                releases: releases.into(),
-                ..About::default()
-            };
-            let mut run = Run::of(&recorded, about);
-            run.conformance.format_minor = Some(SCHEMA_MINOR);
-            let finding = Finding::default().accusing(&["m3"]).seen(30);
-            let found = processes(&run, &finding, Scope::SendersSince(10)).unwrap();
-            found.iter().any(|process| process.release == "old")
-        };
-        assert!(releases_after(Some(("m1", "m3", 20))));
-        for unrelated in [
-            None,
-            Some(("m2", "m3", 20)),
-            Some(("m1", "m2", 20)),
-            Some(("m1", "m3", 5)),
-            Some(("m1", "m3", 40)),
-        ] {
-            assert!(!releases_after(unrelated), "{unrelated:?}");
-        }
-    }
 }

@@ -51,6 +51,8 @@ pub(super) struct SignatureMatch {
     pub(super) scope: Scope,
     /// Describes why the signature matched, for the report. Empty if the kind of finding is sufficient.
     pub(super) evidence: String,
+    /// Whether the evidence is the bug's cause, and not only its symptom.
+    pub(super) has_cause: bool,
 }
 
 impl Signature {
@@ -203,10 +205,6 @@ impl Signature {
         !self.identifies_crash() && self.has_trigger()
     }
 
-    pub(super) fn admits(&self, kind: FindingKind) -> bool {
-        self.what.is_empty() || self.what.iter().any(|name| name == kind.name())
-    }
-
     /// Whether a violation of `guarantee` must match a signature to be attributed to the bug. If not, it can also be
     /// attributed as a consequence of damage that the bug did earlier.
     pub(super) fn is_required_for(&self, guarantee: Guarantee) -> bool {
@@ -302,6 +300,7 @@ impl Signature {
             .iter()
             .map(|trigger| trigger.text.as_str())
             .collect();
+        let has_cause = self.names_cause(run, finding);
         let last = if self.has_trigger() {
             triggers.last()
         } else {
@@ -314,6 +313,7 @@ impl Signature {
                 since: finding.at.unwrap_or(0),
                 scope: Scope::Producers,
                 evidence: parts.join(", and "),
+                has_cause,
             });
         };
         evidence = format!("{evidence} after {}", texts.join(", then "));
@@ -321,10 +321,8 @@ impl Signature {
             Scope::ClusterSince(last.at)
         } else if self
             .preconditions()
-            .any(|precondition| precondition == Precondition::CompactedDelete)
+            .any(Precondition::only_selects_response)
         {
-            Scope::SendersSince(last.at)
-        } else if self.preconditions().any(Precondition::is_timeless) {
             Scope::Producers
         } else {
             Scope::ProducersSince(last.at)
@@ -333,7 +331,24 @@ impl Signature {
             since: last.at,
             scope,
             evidence,
+            has_cause,
         })
+    }
+
+    /// Whether a finding that matches has the very frames of a crash, accesses of a data race, or missing sync that the
+    /// signature names.
+    pub(super) fn names_cause(&self, run: &Run<'_>, finding: &Finding) -> bool {
+        let site = finding.facts.site.as_str();
+        let is_frame = |function: &str| {
+            let mut frames = site.split(" < ");
+            frames.any(|frame| frame == function || frame.ends_with(&format!(".{function}")))
+        };
+        let has_frames = !self.site.is_empty()
+            && (fingerprint(site) == self.site || self.site.split(" < ").all(is_frame));
+        has_frames
+            || finding.facts.data_race && finding.says == self.says
+            || self.preconditions().any(Precondition::is_cause)
+                && preconditions::has_known_loss(run, finding)
     }
 
     fn matches_kind(&self, kind: &Kind) -> bool {
@@ -388,7 +403,7 @@ mod tests {
     use serde_json::{Value, from_value, json};
 
     use super::*;
-    use crate::run::{About, MemberRelease, Recorded, Records};
+    use crate::run::{About, Recorded, Records};
 
     /// A run with these client requests, which return immediately, and these plan steps.
     fn run(requests: Vec<(&str, Value, Value)>, steps: &[(&str, &str, u64)]) -> Recorded {
@@ -441,44 +456,6 @@ mod tests {
                 .match_finding(&run, Guarantee::Durable, finding)?
                 .evidence,
         )
-    }
-
-    #[test]
-    fn emptied_precondition_needs_a_final_delete_of_all_keys() {
-        let delete = |from: &str, revision| {
-            let answer = json!({"op": "delete", "header": header(revision), "deleted": 1});
-            let request = json!({"op": "delete", "key": from, "range_end": "\u{0}"});
-            ("m1", request, json!({"status": "ok", "response": answer}))
-        };
-        let leased = |key, revision| {
-            let mut put = put(key, revision);
-            put.1["lease"] = "7".into();
-            put
-        };
-        let revoke = |revision| {
-            let answer = json!({"op": "lease_revoke", "header": header(revision)});
-            let request = json!({"op": "lease_revoke", "id": "7"});
-            ("m1", request, json!({"status": "ok", "response": answer}))
-        };
-        for (requests, is_emptied) in [
-            (vec![put("a", 2), put("b", 3), delete("a", 4)], true),
-            (vec![put("a", 2), put("b", 3), delete("b", 4)], false),
-            (vec![put("a", 2), put("b", 4), delete("a", 3)], false),
-            (vec![], false),
-            (vec![leased("a", 2), revoke(3)], true),
-            (vec![leased("a", 2), put("a", 3), revoke(3)], false),
-            (vec![put("a", 2), delete("a", 3), put("b", 4)], false),
-        ] {
-            let signature = json!({"after": "emptied"});
-            let mut finding = finding("lost", &[]);
-            finding.at = Some(2_000_000_000);
-            let found = by(signature, &run(requests, &[]), &finding);
-            assert_eq!(found.is_some(), is_emptied, "{found:?}");
-        }
-        // A member that was killed may lack the last put.
-        let just_put = run(vec![put("a", 2), delete("a", 3), put("b", 4)], &[]);
-        let signature = json!({"after": "emptied"});
-        assert!(by(signature, &just_put, &finding("lost", &[])).is_some());
     }
 
     #[test]
@@ -552,6 +529,26 @@ mod tests {
     }
 
     #[test]
+    fn only_whole_frames_are_the_cause_of_a_crash() {
+        let mut crash = finding("exit", &["m1"]);
+        crash.facts.site = "auth.(*authStore).Check < etcdserver.apply".into();
+        let recorded = run(Vec::new(), &[]);
+        let run = Run::of(&recorded, About::default());
+        for (site, has_cause) in [
+            ("auth.(*authStore).Check", true),
+            ("Check < etcdserver.apply", true),
+            (&fingerprint("auth.(*authStore).Check"), true),
+            ("auth.", false),
+            ("eck", false),
+            ("", false),
+        ] {
+            let signature: Signature = from_value(json!({"what": "exit", "site": site})).unwrap();
+            let found = signature.match_finding(&run, Guarantee::ProcessStaysUp, &crash);
+            assert_eq!(found.unwrap().has_cause, has_cause, "{site}");
+        }
+    }
+
+    #[test]
     fn a_missed_limit_is_not_described_as_a_crash() {
         let mut limit = finding("limit", &["m1"]);
         limit.says = "watches end".into();
@@ -560,20 +557,6 @@ mod tests {
         let run = Run::of(&recorded, About::default());
         let found = signature.match_finding(&run, Guarantee::Limits, &limit);
         assert!(found.unwrap().evidence.starts_with("a missed limit"));
-    }
-
-    #[test]
-    fn force_new_cluster_explains_the_loss_of_only_the_last_write() {
-        let steps = [("force_new_cluster", "m1", 500)];
-        let recorded = run(vec![put("a", 2), put("b", 3), put("c", 4)], &steps);
-        let lost = |operations: &[u64]| {
-            let mut lost = finding("lost", &[]);
-            lost.operations = operations.to_vec();
-            by(json!({"after": "forced-after-write"}), &recorded, &lost)
-        };
-        assert!(lost(&[2]).is_some_and(|by| by.contains("operation 2")));
-        assert_eq!(lost(&[1]), None);
-        assert_eq!(lost(&[1, 2]), None, "more is lost than that");
     }
 
     #[test]
@@ -640,85 +623,6 @@ mod tests {
                 matches,
                 "{member} {request} {outcome} {steps:?}"
             );
-        }
-    }
-
-    #[test]
-    fn a_read_only_transaction_that_timed_out_is_a_precondition() {
-        let txn = json!({"op": "txn", "compare": [], "failure": [], "success": [{"op": "range", "key": "a"}]});
-        let timeout =
-            json!({"status": "error", "code": 4, "origin": "deadline", "message": "timeout"});
-        let recorded = run(vec![("m2", txn, timeout)], &[]);
-        let signature = json!({"what": "exit", "after": "read-txn-given-up"});
-        assert!(by(signature.clone(), &recorded, &finding("exit", &["m2"])).is_some());
-        assert_eq!(by(signature, &recorded, &finding("exit", &["m1"])), None);
-    }
-
-    #[test]
-    fn a_compaction_at_a_delete_concerns_the_senders_of_snapshots() {
-        let ok = |response| json!({"status": "ok", "response": response});
-        let deleted = ok(json!({"op": "delete", "header": header(7), "deleted": 1}));
-        let compacted = ok(json!({"op": "compact", "header": header(8)}));
-        let requests = vec![
-            ("m1", json!({"op": "delete", "key": "a"}), deleted),
-            ("m1", json!({"op": "compact", "revision": 7}), compacted),
-        ];
-        let recorded = run(requests, &[]);
-        let signature = json!({"what": "resumable", "after": ["compacted-delete"]});
-        let signature: Signature = from_value(signature).unwrap();
-        let mut skipped = finding("resumable", &["m2"]);
-        skipped.revisions = vec![7];
-        let run = Run::of(&recorded, About::default());
-        let found = signature.match_finding(&run, Guarantee::Watch, &skipped);
-        assert!(matches!(found.unwrap().scope, Scope::SendersSince(200)));
-    }
-
-    #[test]
-    fn a_promotion_in_an_upgrade_concerns_the_releases_of_all_members() {
-        let promote = json!({"op": "cluster", "call": "promote", "id": "4"});
-        let done = json!({"op": "cluster", "header": header(1), "members": []});
-        let done = json!({"status": "ok", "response": done});
-        let roster = json!({"type": "membership", "at": 0, "members": [
-            {"name": "m4", "id": "4", "learner": true, "version": ""}]});
-        // Promotions are sent at 100 and 200.
-        for (promotions, starts, upgrades) in [
-            (1, &[][..], 0),
-            (1, &[(50, "3.5.1")], 0),
-            (0, &[(50, "3.5.21"), (150, "3.6.0")], 0),
-            (2, &[(50, "3.6.0"), (150, "3.6.0")], 1),
-            (2, &[(150, "3.6.0")], 1),
-            (2, &[(50, "3.5.21"), (150, "3.6.0")], 2),
-        ] {
-            let mut recorded = run(vec![("m1", promote.clone(), done.clone()); promotions], &[]);
-            recorded
-                .observations
-                .list
-                .push(from_value(roster.clone()).unwrap());
-            let processes = [(0, "3.5.1")].iter().chain(starts);
-            let releases = processes.map(|(since, release)| MemberRelease {
-                since: *since,
-                release: (*release).into(),
-                ..MemberRelease::default()
-            });
-            let about = About {
-                releases: releases.collect(),
-                ..About::default()
-            };
-            let run = Run::of(&recorded, about);
-            for required in 1..=2 {
-                let signature =
-                    json!({"what": "role", "after": vec!["promoted-in-upgrade"; required]});
-                let signature: Signature = from_value(signature).unwrap();
-                let found =
-                    signature.match_finding(&run, Guarantee::Membership, &finding("role", &["m5"]));
-                let is_cluster_wide =
-                    found.map(|found| matches!(found.scope, Scope::ClusterSince(_)));
-                assert_eq!(
-                    is_cluster_wide,
-                    (required <= upgrades).then_some(true),
-                    "{promotions} {starts:?}"
-                );
-            }
         }
     }
 

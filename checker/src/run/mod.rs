@@ -69,14 +69,13 @@ pub(crate) use writes::Write;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use hashbrown::HashMap;
 use serde::{Deserialize, Serialize};
 
 use crate::history::{
     Asked, AuthRequest, ClientEvent, Effect, EffectKind, HeldThread, LogLine, ObservationRecord,
-    Phase, ProcessEvent, ProcessEventKind, Purpose, Request, Response, StartState, parse_duration,
+    Phase, ProcessEvent, ProcessEventKind, Purpose, Request, Response, StartState,
 };
 use crate::verdict::Finding;
 
@@ -336,15 +335,6 @@ impl<'a> Run<'a> {
     pub fn shares_cluster(&self) -> bool {
         let mut observations = self.recorded.observations.list.iter();
         observations.any(|record| matches!(record, ObservationRecord::OwnRevisions(_)))
-    }
-
-    /// How often a member commits its backend, according to the plan. A wrapper may set a longer interval, but that
-    /// possibility must not widen an excuse.
-    pub(crate) fn batch_interval(&self, member: &str) -> Duration {
-        self.flags_of(member)
-            .get("backend-batch-interval")
-            .and_then(|text| parse_duration(text).ok())
-            .unwrap_or(Duration::from_millis(100))
     }
 
     /// The steps of this segment whose expectations were skipped, each with the reason.

@@ -114,11 +114,6 @@ pub(crate) fn has_defects(run: &Run<'_>) -> bool {
     run.format_minor() >= Some(13)
 }
 
-/// Whether the run's format has records of the snapshots that members sent.
-pub(crate) fn has_sent_snapshots(run: &Run<'_>) -> bool {
-    run.format_minor() >= Some(15)
-}
-
 /// Whether the run's format has records of the snapshots that members deleted, or saved out of order.
 pub(crate) fn has_snapshot_files(run: &Run<'_>) -> bool {
     run.format_minor() >= Some(16)

@@ -44,7 +44,6 @@ pub(crate) struct Selection<'a> {
     /// The present and the remembered former members.
     members: BTreeSet<&'a str>,
     requests: HashSet<OperationId>,
-    exits: Vec<&'a ProcessEvent>,
 }
 
 impl<'a> Selection<'a> {
@@ -57,7 +56,6 @@ impl<'a> Selection<'a> {
             since: run.segment_start(),
             members,
             requests: HashSet::new(),
-            exits: Vec::new(),
         }
     }
 
@@ -67,10 +65,6 @@ impl<'a> Selection<'a> {
 
     pub(crate) fn keep(&mut self, ids: impl IntoIterator<Item = OperationId>) {
         self.requests.extend(ids);
-    }
-
-    pub(crate) fn keep_exit(&mut self, exit: &'a ProcessEvent) {
-        self.exits.push(exit);
     }
 
     /// Keeps the last `count` requests that pass `test`.
@@ -139,7 +133,7 @@ impl<'a> Selection<'a> {
             ((self.members.get(event.member.as_str()), kind), event)
         });
         let kept = first_and_last(keyed, RECENT);
-        let is_kept = |event: &&ProcessEvent| kept.contains(event) || self.exits.contains(event);
+        let is_kept = |event: &&ProcessEvent| kept.contains(event);
         run.all_processes().filter(is_kept).cloned().collect()
     }
 

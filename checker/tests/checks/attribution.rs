@@ -65,7 +65,7 @@ fn bug(name: &str, here: Frequency, breaks: &[Guarantee]) -> KnownBug {
         shows: Vec::new(),
         here,
         marks: Vec::new(),
-        loses_max: None,
+        own_build: None,
     }
 }
 
@@ -226,28 +226,17 @@ fn known_bug_of_the_scenario_explains_only_the_guarantees_that_it_violates() {
         "violated, as etcd #2 does: no lease (open). All else holds."
     );
     assert_eq!(exit, Exit::Known);
-    assert_eq!(
-        violations(&checks, Linearizable)[0].issue,
-        None,
-        "it is not claimed"
-    );
+    let issue = violations(&checks, Linearizable)[0].issue.as_deref();
+    assert_eq!(issue, Some("etcd #2"));
 
-    // If one more guarantee is violated, all violations are new.
-    let more = || [diverged(), vec![(Watch, other())]].concat();
-    let (text, exit, _) = describe(more(), std::slice::from_ref(&always));
-    assert!(text.starts_with("violated (linearizable: "), "{text}");
+    let more = [diverged(), vec![(Watch, other())]].concat();
+    let (text, exit, _) = describe(more, &[always]);
+    assert!(text.ends_with("; new violations of: watch."), "{text}");
     assert_eq!(exit, Exit::Violated);
-    let rare = bug("etcd #3", Frequency::Sometimes, &[Watch]);
-    let (text, exit, _) = describe(more(), &[always, rare]);
-    assert!(
-        text.starts_with("violated, as etcd #2 and etcd #3 do: "),
-        "{text}"
-    );
-    assert_eq!(exit, Exit::Known);
 }
 
 #[test]
-fn bugs_of_one_scenario_are_told_apart_by_signature_or_listed_as_alternatives() {
+fn bugs_of_one_scenario_are_told_apart_by_their_marks() {
     let bug = |name, marks: &[&str]| KnownBug {
         marks: marks.iter().map(ToString::to_string).collect(),
         ..bug(name, Frequency::Always, &[Watch])
@@ -257,11 +246,8 @@ fn bugs_of_one_scenario_are_told_apart_by_signature_or_listed_as_alternatives() 
     let (text, ..) = describe(watch(), &marked);
     assert!(text.starts_with("violated, as etcd #4 does: "), "{text}");
     let alike = [bug("etcd #4", &[]), bug("etcd #5", &[])];
-    let (text, ..) = describe(watch(), &alike);
-    assert!(
-        text.starts_with("violated, as etcd #4 or etcd #5 does: "),
-        "{text}"
-    );
+    let (.., judgement) = describe(watch(), &alike);
+    assert!(judgement.known[0].ambiguous);
     let (text, ..) = describe(watch(), &marked[1..]);
     assert!(text.starts_with("violated (watch: "), "{text}");
 }
@@ -439,14 +425,24 @@ fn damage_survives_an_upgrade_but_a_later_trigger_is_new() {
 }
 
 #[test]
-fn attribution_by_scenario_needs_a_typical_finding_on_an_affected_release() {
+fn a_match_is_only_a_resemblance_if_the_users_build_had_a_part_in_it() {
+    let about = upgrade(&[("m1", 0, "old"), ("m1", 100, "new")]);
+    let bugs = [KnownBug {
+        own_build: Some("new".into()),
+        ..diverges_after_kill(Frequency::Unknown)
+    }];
+    for (seen_at, only_resembles) in [(95, false), (150, true)] {
+        let seen = on_member("m1", seen_at, proof("inversion", &[], 0));
+        let judgement = attribute(&kill_of_m1(90), about.clone(), seen, &bugs);
+        assert_eq!(judgement.known[0].only_resembles, only_resembles);
+    }
+}
+
+#[test]
+fn attribution_by_scenario_needs_an_affected_release() {
     let recorded = Recorded::default();
     let about = upgrade(&[("m1", 0, "old"), ("m2", 0, "new")]);
-    for (member, what, is_known) in [
-        ("m1", "inversion", true),
-        ("m1", "order", false),
-        ("m2", "inversion", false),
-    ] {
+    for (member, what, is_known) in [("m1", "inversion", true), ("m2", "inversion", false)] {
         let seen = on_member(member, 50, proof(what, &[], 0));
         let attribution = attribute(
             &recorded,

@@ -176,7 +176,7 @@ fn a_known_bug_that_a_newer_build_still_has_is_not_a_change() {
         }],
         here: Frequency::Unknown,
         marks: Vec::new(),
-        loses_max: None,
+        own_build: None,
     };
     let newer = judge_on(&with_statuses(&[json!({"db_size": 8193})]), true, vec![bug]);
     assert_eq!((exit(&newer), newer.changes().count()), (Exit::Known, 0));

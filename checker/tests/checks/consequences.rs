@@ -63,7 +63,7 @@ pub(super) fn bug(kind: K, breaks: &[G]) -> KnownBug {
         }],
         here: Frequency::Unknown,
         marks: Vec::new(),
-        loses_max: None,
+        own_build: None,
     }
 }
 

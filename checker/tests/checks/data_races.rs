@@ -129,7 +129,7 @@ fn a_known_race_explains_no_other_race_exit_or_recovery() {
         }],
         here: Frequency::Unknown,
         marks: Vec::new(),
-        loses_max: None,
+        own_build: None,
     };
     let options = Options {
         seen: vec![(Recovers, recovery)],

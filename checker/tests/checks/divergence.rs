@@ -74,7 +74,7 @@ fn kills_explain_a_divergence_even_if_the_final_revisions_agree_again() {
         kill_and_restart(&mut sim, member);
         drop_write_on(&mut sim, member);
     }
-    assert!(!has_new_violation(&sim.finish(), "killed-under-load", &[]));
+    assert!(!has_new_violation(&sim.finish(), "killed", &[]));
 }
 
 #[test]

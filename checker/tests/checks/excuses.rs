@@ -1,11 +1,10 @@
 //! No excuse covers an earlier time, an unaffected member or another part of the state.
 
 use checker::history::{
-    FaultPhase, FaultRecord, FileChange, FileEvent, How, MaintenanceRequest, ObservationRecord,
-    Outcome, ProcessEventKind, Record, Request, Response, Return,
+    FaultPhase, FaultRecord, FileChange, FileEvent, How, ObservationRecord, ProcessEventKind,
 };
 use checker::judge::{Options, judge_with_discarded};
-use checker::known::{Frequency, KnownBug, Signature};
+use checker::known::{KnownBug, Signature};
 use checker::run::{About, Recorded, Run};
 use checker::verdict::Assumption::{IntactAccounts, IntactData};
 use checker::verdict::{Assumption, Exit, Finding, FindingKind as K, Guarantee as G, Judgement};
@@ -19,7 +18,7 @@ use super::consequences::{bug, judged, sound_run, violation};
 
 #[derive(Clone, Copy, Debug)]
 enum Cause {
-    DataBug(Frequency),
+    DataBug,
     AccountsBug,
     NewDivergence,
     DamagedDatabase,
@@ -27,8 +26,7 @@ enum Cause {
 }
 
 const CAUSES: &[Cause] = &[
-    Cause::DataBug(Frequency::Unknown),
-    Cause::DataBug(Frequency::Always),
+    Cause::DataBug,
     Cause::AccountsBug,
     Cause::NewDivergence,
     Cause::DamagedDatabase,
@@ -84,7 +82,7 @@ pub(super) fn bug_after(precondition: &str, kind: K, breaks: &[G]) -> KnownBug {
 impl Cause {
     fn can_cause(self, kind: K) -> bool {
         match self {
-            Self::DataBug(_) | Self::DamagedDatabase => {
+            Self::DataBug | Self::DamagedDatabase => {
                 matches!(kind, K::Lost | K::HeaderRevision | K::Reliable)
             }
             Self::AccountsBug => kind == K::WrongLogin,
@@ -101,13 +99,10 @@ impl Cause {
         let data_bug = |after| bug_after(after, K::Revision, &[G::Durable, G::Converges]);
         let divergence = |at| (G::Converges, violation(K::Revision, member, at, None));
         match self {
-            Self::DataBug(here) => {
+            Self::DataBug => {
                 step(&mut records, "kill", member, since);
                 seen.push(divergence(since + 100));
-                bugs.push(KnownBug {
-                    here,
-                    ..data_bug("kill")
-                });
+                bugs.push(data_bug("kill"));
             }
             Self::AccountsBug => {
                 step(&mut records, "kill", member, since);
@@ -323,55 +318,12 @@ fn damage_is_read_from_the_sentences_of_released_runs() {
     }
 }
 
-fn defragment(sim: &mut Sim, member: &str) {
-    let id = sim.invoke(
-        member,
-        None,
-        Request::Maintenance(MaintenanceRequest::Defragment),
-    );
-    let response = Response::Defragment {
-        header: sim.header(member),
-    };
-    let at = sim.tick();
-    sim.history.push(Record::Return(Return {
-        id,
-        at,
-        outcome: Outcome::Ok { response },
-    }));
-}
-
-/// Sends puts through a member, one every 100 ms.
-fn write(sim: &mut Sim, member: &str, puts: usize) {
-    for _ in 0..puts {
-        sim.now += 100_000_000;
-        sim.put(member, "k", &sim.now.to_string());
-    }
-}
-
-/// Kills m1, and returns whether its divergence then meets a precondition.
-fn kill_meets(mut sim: Sim, precondition: &str) -> bool {
-    sim.process("m1", ProcessEventKind::Signalled { signal: 9 }, true);
-    sim.process("m1", ProcessEventKind::Started, true);
-    divergence_meets(sim, precondition)
-}
-
 fn divergence_meets(mut sim: Sim, precondition: &str) -> bool {
     let seen = vec![(G::Converges, violation(K::Revision, "m1", sim.tick(), None))];
     let bugs = vec![bug_after(precondition, K::Revision, &[G::Converges])];
     !judged(&sim.finish(), About::default(), seen, bugs)
         .known
         .is_empty()
-}
-
-#[test]
-fn only_a_member_that_is_behind_can_defragment_over_a_snapshot() {
-    for (writer, is_cause) in [("m2", true), ("m1", false)] {
-        let mut sim = Sim::new();
-        write(&mut sim, "m1", 1);
-        write(&mut sim, writer, 10);
-        defragment(&mut sim, "m1");
-        assert_eq!(kill_meets(sim, "defragmented-behind"), is_cause, "{writer}");
-    }
 }
 
 #[test]
@@ -382,12 +334,10 @@ fn any_exit_but_a_clean_shutdown_is_a_kill() {
         (ProcessEventKind::Exited { code: 0 }, false),
         (ProcessEventKind::Signalled { signal: 15 }, false),
     ] {
-        for precondition in ["killed", "killed-before-commit", "killed-under-load"] {
-            let mut sim = Sim::new();
-            sim.process("m1", exit, true);
-            sim.process("m1", ProcessEventKind::Started, true);
-            assert_eq!(divergence_meets(sim, precondition), is_cause, "{exit:?}");
-        }
+        let mut sim = Sim::new();
+        sim.process("m1", exit, true);
+        sim.process("m1", ProcessEventKind::Started, true);
+        assert_eq!(divergence_meets(sim, "killed"), is_cause, "{exit:?}");
     }
 }
 

@@ -395,7 +395,7 @@ fn voter_that_rejects_the_password_does_not_violate_liveness() {
 }
 
 #[test]
-fn rejections_belong_to_a_snapshot_only_while_no_write_has_followed_it() {
+fn rejections_belong_to_a_snapshot_only_on_the_member_that_received_it() {
     use checker::history::{Effect, EffectKind};
     const OVERLOADED: End = End::Error((8, "etcdserver: too many requests"));
     let signature = checker::known::Signature {
@@ -403,13 +403,12 @@ fn rejections_belong_to_a_snapshot_only_while_no_write_has_followed_it() {
         after: vec!["overloaded-since-snapshot".into()],
         ..Default::default()
     };
-    let matches = |receiver: &str, end: End, then: fn(&mut Sim)| {
+    let matches = |receiver: &str, end: End| {
         let mut sim = Sim::new();
         sim.phase(Phase::Liveness);
         sim.put("m1", "k", "in the snapshot");
         let received = Effect::new(sim.tick(), receiver, EffectKind::ReceivedSnapshot);
         sim.observations.push(ObservationRecord::Effect(received));
-        then(&mut sim);
         for round in 0..31 {
             sim.now += 1_000_000_000;
             sim.ask(
@@ -427,16 +426,7 @@ fn rejections_belong_to_a_snapshot_only_while_no_write_has_followed_it() {
         assert_eq!(report.verdict, Violated);
         signature.matches(&run, Live, &report.findings[0])
     };
-    assert!(matches("m3", OVERLOADED, |_| {}));
-    assert!(!matches("m2", OVERLOADED, |_| {}));
-    assert!(!matches("m3", End::Timeout, |_| {}));
-    assert!(!matches("m3", OVERLOADED, |sim| {
-        sim.now += 1_000_000_000;
-        sim.put("m1", "k", "later");
-    }));
-    assert!(!matches("m3", OVERLOADED, |sim| sim.process(
-        "m3",
-        ProcessEventKind::Started,
-        true
-    )));
+    assert!(matches("m3", OVERLOADED));
+    assert!(!matches("m2", OVERLOADED));
+    assert!(!matches("m3", End::Timeout));
 }

@@ -78,49 +78,23 @@ fn a_member_is_not_blamed_for_a_full_disk_or_if_its_control_fails() {
 }
 
 #[test]
-fn a_known_bug_explains_only_the_windows_that_it_can_cause() {
-    let late_sync = KnownBug {
-        loses_max: Some(4),
-        ..bug_after("killed-alone", FindingKind::Lost, &[Durable])
-    };
-    let applied_twice = bug_after(
-        "killed-before-commit",
-        FindingKind::WrongRecovery,
-        &[Durable],
-    );
-    let early = json!({"kind": "early-response"});
-    for (problem, loss_depth, has_one_voter, is_known) in [
-        (early.clone(), 4, true, true),
-        (early.clone(), 5, true, false),
-        (early, 1, false, false),
-        (
-            json!({"kind": "early-response", "field": "synced"}),
-            0,
-            true,
-            false,
-        ),
-        (
-            json!({"kind": "wrong-recovery", "field": "ahead", "index": 9}),
-            0,
-            true,
-            true,
-        ),
-        (
-            json!({"kind": "wrong-recovery", "field": "keys", "index": 9}),
-            0,
-            true,
-            false,
-        ),
-    ] {
-        let window = json!({"member": "m1", "crashes": ["power loss"], "problem": problem,
-            "loss_depth": loss_depth, "has_one_voter": has_one_voter});
-        let record = serde_json::from_value(json!({"restarted": 1, "windows": [window]})).unwrap();
-        let mut sim = Sim::new();
-        sim.observations
-            .push(ObservationRecord::CrashStates(record));
-        let bugs = vec![late_sync.clone(), applied_twice.clone()];
-        let judgement = judged(&sim.finish(), About::default(), Vec::new(), bugs);
-        assert_eq!(judgement.new == 0, is_known, "{window}");
+fn only_the_missing_sync_itself_is_more_than_a_resemblance() {
+    let rename = json!({"verb": "rename", "path": "member/snap/db", "renamed_from": "member/snap/0a.snap.db"});
+    let window = json!({"member": "m1", "crashes": ["power loss"], "lost": {"change": rename},
+        "problem": {"kind": "wrong-recovery"}});
+    let record = serde_json::from_value(json!({"restarted": 1, "windows": [window]})).unwrap();
+    let mut sim = Sim::new();
+    sim.observations
+        .push(ObservationRecord::CrashStates(record));
+    let recorded = sim.finish();
+    for (precondition, only_resembles) in [("lost-installation", false), ("killed", true)] {
+        let bug = KnownBug {
+            own_build: Some("3.7.5".into()),
+            ..bug_after(precondition, FindingKind::WrongRecovery, &[Durable])
+        };
+        let judgement = judged(&recorded, About::default(), Vec::new(), vec![bug]);
+        assert_eq!(judgement.known[0].only_resembles, only_resembles);
+        assert_eq!(judgement.summary.contains("resembles"), only_resembles);
     }
 }
 

@@ -47,7 +47,7 @@ fn judged(sim: Sim, wal: Vec<WalEntry>) -> Judgement {
         shows: vec![Signature::of_defect(DefectSymptom::RevokedWhenDeposed, &[])],
         here: Frequency::Unknown,
         marks: Vec::new(),
-        loses_max: None,
+        own_build: None,
     };
     let records = sim.finish();
     let mut run = Run::of(&records, About::default());

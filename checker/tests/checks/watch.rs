@@ -585,7 +585,7 @@ fn known_and_new(after: &str, change: fn(&mut [Event]), end: &[WatchResponse]) -
         ..Mark::default()
     };
     let bugs = vec![Bug {
-        loses_max: None,
+        own_build: None,
         name: after.into(),
         title: String::new(),
         state: String::new(),

@@ -156,7 +156,6 @@ fn bug_json(bug: &Bug) -> Value {
         "releases": affected_releases(bug),
         "scenarios": shown_in(bug),
         "sometimes": bug.sometimes,
-        "rare": bug.is_rare(),
     })
 }
 
@@ -228,9 +227,6 @@ fn describe_bug(bug: &Bug) {
         indented(&format!("workaround: {workaround}"));
     }
     indented(&format!("{}{}", affected_releases(bug), shown_by(bug)));
-    if bug.is_rare() {
-        indented("rare: on your own build, it does not excuse a frequent failure");
-    }
     let switch = bug.id.parse::<store::bugs::Bug>().is_ok();
     let switch = switch.then(|| "in the embedded store".to_owned());
     let put_back = bug.put_back.as_ref().map(|it| format!("in {}", it.into));

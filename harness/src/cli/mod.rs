@@ -76,7 +76,7 @@ Exit codes:
    2  inconclusive: interrupted, missing data or too little coverage
    3  no safety violation, but the cluster did not recover in time
    4  nothing ran
-   5  violations, all explained by known bugs of this release
+   5  violations, all of which match known bugs of this release
    6  your command failed, and the store is not at fault (gauntlet test)
   64  invalid flags, files or names
   70  gauntlet itself failed";

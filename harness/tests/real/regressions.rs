@@ -2,6 +2,7 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 
+use checker::verdict::{FindingKind, Guarantee};
 use object::read::elf::ElfFile64;
 use object::{Endianness, Object as _, ObjectSegment as _};
 use serde_json::Value;
@@ -82,7 +83,7 @@ fn a_leader_that_is_never_demoted_fails_the_job() {
     );
     let (code, printed) = job(&gauntlet, &["mine.toml"]);
     assert_eq!(code, 1, "{printed}");
-    assert!(!printed.contains("resumed-leader-revokes"), "{printed}");
+    assert!(!printed.contains("Known bugs"), "{printed}");
 }
 
 #[test]
@@ -133,13 +134,18 @@ fn a_purge_while_the_wal_is_reopened_is_a_known_bug() {
     for (function, error) in [
         ("wal.Open", "wal: file not found"),
         ("wal.openWALFiles", "TryLockFile failed"),
+        ("wal.Open", "file already closed"),
     ] {
         let gauntlet = Gauntlet::new();
         // A downgrade also saves a snapshot, after which the member would not need the older files.
-        // While the panic unwinds, the raft loop can fail to write to the closed WAL, and must not exit first.
+        // While the panic unwinds, the raft loop can fail to write to the closed WAL. A hold decides which exits first.
+        let later = match error {
+            "file already closed" => "runtime.preprintpanics",
+            _ => "zap.(*Logger).Fatal",
+        };
         let arms = format!(
             "{{ do = 'arm', target = 'm1', fault = 'saving', symbol = 'storage.(*storage).SaveSnap', act = 'hold', for = '30 s' }},
-            {{ do = 'arm', target = 'm1', fault = 'exiting', symbol = 'zap.(*Logger).Fatal', act = 'hold', for = '30 s' }},
+            {{ do = 'arm', target = 'm1', fault = 'exiting', symbol = '{later}', act = 'hold', for = '30 s', optional = true }},
             {{ do = 'arm', target = 'm1', fault = 'reopening', symbol = '{function}', called_from = '(*WAL).Reopen', act = 'hold', for = '2 s' }},"
         );
         write_downgrade(&gauntlet, &arms);
@@ -163,8 +169,8 @@ fn a_wal_that_keeps_its_locks_fails_the_job_in_a_downgrade() {
     assert!(printed.contains("MinimalEtcdVersion"), "{printed}");
 }
 
-/// Runs a job on a build that logs a listed bug's fatal line at its first `failures` starts. Also returns the number of runs.
-fn job_with_listed_failure(rarity: &str, failures: usize) -> (Gauntlet, i32, String, usize) {
+/// Runs a job on a build that logs a listed bug's fatal line at its first `failures` starts. `accept` ends the bug's entry.
+fn job_with_listed_failure(accept: &str, failures: usize) -> (Gauntlet, i32, String) {
     let gauntlet = Gauntlet::new();
     let dir = gauntlet.out.path();
     let script = format!(
@@ -196,43 +202,128 @@ fn job_with_listed_failure(rarity: &str, failures: usize) -> (Gauntlet, i32, Str
         breaks = ['process-stays-up']
         releases = ['3.5.0..']
         source = 'run'
-        {rarity}
-        shows = {{ what = 'fatal-line', says = 'lost a race' }}"
+        shows = {{ what = 'fatal-line', says = 'lost a race' }}
+        {accept}"
     );
     std::fs::write(dir.join("known.toml"), known).unwrap();
     let (code, printed) = job(&gauntlet, &["mine.toml", "--known", "known.toml"]);
-    let results: Value = serde_json::from_str(&text(&dir.join("runs/results.json"))).unwrap();
-    let runs = results["cells"][0]["runs"].as_array().unwrap();
-    assert!(runs.iter().all(|run| run["seed"] == runs[0]["seed"]));
-    (gauntlet, code, printed, runs.len())
+    (gauntlet, code, printed)
 }
 
 #[test]
-fn a_rare_bug_does_not_excuse_a_frequent_failure() {
-    let (gauntlet, code, printed, runs) = job_with_listed_failure("rare = true", 9);
-    assert_eq!((code, runs), (1, 4), "{printed}");
-    let sentence = "it resembles race, but that bug is rare, and 4 of 4 runs failed in this way";
-    assert!(printed.contains(sentence), "{printed}");
+#[ignore = "needs etcd 3.5.16"]
+fn a_resemblance_that_the_reference_lacks_fails_the_job() {
+    let (gauntlet, code, printed) = job_with_listed_failure("accept = false", 99);
+    assert_eq!(code, 1, "{printed}");
+    let rates = "it recurred in 6 of 6 repeats, and etcd 3.5.16 had it in 0 of 6 runs";
+    assert!(
+        printed.contains(&format!("it resembles race, but {rates}")),
+        "{printed}"
+    );
     assert!(!printed.contains("Known bugs"), "{printed}");
     let mut words = printed.split(' ');
     let report = words.find(|word| word.ends_with("report.html")).unwrap();
-    let page = text(&gauntlet.out.path().join(report));
-    assert!(page.contains("4 of 4 runs failed in this way"));
+    assert!(text(&gauntlet.out.path().join(report)).contains(rates));
 }
 
 #[test]
-fn a_rare_failure_passes_after_four_runs_without_it() {
-    let (_gauntlet, code, printed, runs) = job_with_listed_failure("rare = true", 1);
-    assert_eq!((code, runs), (0, 5), "{printed}");
+fn a_resemblance_passes_if_it_does_not_recur() {
+    let (gauntlet, code, printed) = job_with_listed_failure("accept = false", 1);
+    assert_eq!(code, 0, "{printed}");
     assert!(printed.contains("Known bugs race"), "{printed}");
+    let page = text(&gauntlet.out.path().join("runs/index.html"));
+    assert!(page.contains("it did not recur in 4 repeats"), "{printed}");
 }
 
 #[test]
-fn a_bug_that_is_not_rare_is_not_repeated() {
-    for rarity in ["rare = false", "rare = true\nprovoked_by = ['sleep']"] {
-        let (_gauntlet, code, printed, runs) = job_with_listed_failure(rarity, 9);
-        assert_eq!((code, runs), (0, 1), "{printed}");
+fn a_bug_that_the_users_file_accepts_is_not_repeated() {
+    for accept in [
+        "",
+        "accept = false\n[[accept]]\ndifference = 'bug:race'\nreason = 'r'",
+    ] {
+        let (gauntlet, code, printed) = job_with_listed_failure(accept, 9);
+        assert_eq!(code, 0, "{printed}");
+        assert!(!gauntlet.out.path().join("start-2").exists());
     }
+}
+
+/// A known-bug file whose one entry names every violation.
+fn write_list_of_everything(gauntlet: &Gauntlet) {
+    let breaks = Guarantee::ALL.map(Guarantee::name);
+    let kinds: Vec<_> = FindingKind::ALL.iter().map(|kind| kind.name()).collect();
+    let list = format!(
+        "[[bug]]
+        id = 'everything'
+        title = 'anything goes wrong'
+        costs = 'all'
+        severity = 'data'
+        releases = ['3.4.0..']
+        source = 'run'
+        accept = false
+        breaks = {breaks:?}
+        scenarios = ['mine']
+        shows = [{{ what = {kinds:?} }}, {{ what = {kinds:?}, site = '.' }}]"
+    );
+    std::fs::write(gauntlet.out.path().join("everything.toml"), list).unwrap();
+}
+
+#[test]
+#[ignore = "needs etcd 3.7.5"]
+fn a_list_that_matches_everything_passes_no_repeatable_regression() {
+    for function in [
+        "etcdserver.(*EtcdServer).LeaseTimeToLive",
+        "lease.(*lessor).Attach",
+        "mvcc.(*watchableStore).notify",
+    ] {
+        let gauntlet = Gauntlet::new();
+        write_build_without(&gauntlet, function);
+        write_scenario(&gauntlet, &format!("{LEASE_LOOKUPS}\nwatchers = 1"));
+        write_list_of_everything(&gauntlet);
+        let (code, printed) = job(&gauntlet, &["mine.toml", "--known", "everything.toml"]);
+        assert_eq!(code, 1, "{function}: {printed}");
+        assert!(
+            printed.contains("it resembles everything, but it recurred"),
+            "{printed}"
+        );
+    }
+}
+
+#[test]
+#[ignore = "needs etcd 3.7.5"]
+fn a_bug_of_the_release_passes_only_if_the_release_can_be_had() {
+    let gauntlet = Gauntlet::new();
+    write_build_with(&gauntlet, "mvcc.(*watchableStore).notify", &[]);
+    let (code, printed) = job(&gauntlet, &["keys-only"]);
+    assert_eq!(code, 0, "{printed}");
+    assert!(
+        printed.contains("etcd 3.7.5 had it in 2 of 2 runs"),
+        "{printed}"
+    );
+
+    // Nothing can be installed below a file.
+    let cache = gauntlet.out.path().join("etcd/cache");
+    let mut command = gauntlet.command(&["ci", "keys-only", "--store", "./etcd"]);
+    let output = command.env("XDG_CACHE_HOME", cache).output().unwrap();
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(output.status.code(), Some(2), "{output:?}");
+    assert!(
+        printed.contains("--against") && printed.contains("bug:22209"),
+        "{printed}"
+    );
+}
+
+#[test]
+#[ignore = "needs etcd 3.7.5"]
+fn a_build_that_has_fixed_a_listed_bug_passes() {
+    let gauntlet = Gauntlet::new();
+    write_build_with(&gauntlet, "mvcc.(*watchableStore).notify", &[]);
+    write_scenario(&gauntlet, LEASE_LOOKUPS);
+    write_list_of_everything(&gauntlet);
+    let (code, printed) = job(&gauntlet, &["mine.toml", "--known", "everything.toml"]);
+    assert_eq!(code, 0, "{printed}");
+    let release = "ci mine.toml --known everything.toml --store etcd@3.7.5";
+    let output = gauntlet.call(&release.split(' ').collect::<Vec<_>>());
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
 }
 
 #[test]

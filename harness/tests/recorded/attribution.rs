@@ -96,7 +96,7 @@ fn a_fixed_bug_that_is_back_is_named_and_stays_new() {
             Some("#18667, fixed in 3.7.0"),
         ),
         (
-            "3.5.5/defrag-crash-of-two",
+            "3.5.1/defrag-crash",
             "3.7.4",
             Some("#14685, fixed in 3.5.6"),
         ),
@@ -112,7 +112,7 @@ fn a_fixed_bug_that_is_back_is_named_and_stays_new() {
         relabel(dir.path(), version);
         let (judgement, story) = harness::judging::judge(dir.path()).expect("a run");
         assert_eq!(judgement.exit, 1, "{run}");
-        let named = story.fix.strip_prefix("This matches ");
+        let named = story.fix.strip_prefix("This resembles ");
         let named = named.and_then(|rest| rest.strip_suffix(". The build may lack the fix."));
         assert_eq!(named, bug, "{run}: {}", story.fix);
     }
@@ -220,36 +220,47 @@ fn names_bug(line: &str) -> bool {
 }
 
 #[test]
-fn a_loss_beyond_the_limit_of_a_bug_is_new() {
+fn a_run_of_the_users_build_only_resembles_a_bug_unless_the_user_accepts_it() {
     let dir = tempfile::tempdir().expect("a directory");
-    // One restart in this run loses several writes in sequence.
-    unpack(
-        &Path::new(RUNS).join("embedded/wal-crash-14370.tar.gz"),
-        dir.path(),
-    );
-    relabel(dir.path(), "3.6.17");
-    for (limit, exit) in [(1, 1), (20, 5)] {
-        let row = format!(
-            "[[bug]]\nid = \"ours\"\ntitle = \"t\"\ncosts = \"c\"\nseverity = \"data\"\nsource = \"run\"\n\
-             breaks = [\"linearizable\"]\nreleases = [\"3.5.0..\"]\nscenarios = [\"wal-crash\"]\nloses_max = {limit}\n"
-        );
-        write(dir.path(), "bugs.toml", &row);
-        let (code, printed) = gauntlet(dir.path(), "check . --known bugs.toml");
-        assert_eq!(code, Some(exit), "{printed}");
+    unpack(&Path::new(RUNS).join("3.7.4/steady.tar.gz"), dir.path());
+    let resembles = |args| {
+        let (code, printed) = gauntlet(dir.path(), args);
+        assert_eq!(code, Some(5), "{printed}");
+        printed.contains("resembles")
+    };
+    relabel(dir.path(), "3.7.4");
+    assert!(!resembles("check ."));
+    let mut plan = harness::judging::read_plan(dir.path()).expect("a plan");
+    plan.store.spec = "bin/etcd".into();
+    write(dir.path(), "plan.toml", &plan.to_toml());
+    assert!(resembles("check ."));
+    let accept = |id, rest| format!("[[accept]]\ndifference = 'bug:{id}'\nreason = 'r'\n{rest}");
+    for (rest, expected) in [("", false), ("scenario = 'other'", true)] {
+        write(dir.path(), "bugs.toml", &accept("22209", rest));
+        assert_eq!(resembles("check . --known bugs.toml"), expected);
     }
+    write(dir.path(), "bugs.toml", &accept("22290", ""));
+    let (code, printed) = gauntlet(dir.path(), "check . --known bugs.toml");
+    assert_eq!(code, Some(64), "{printed}");
+    assert!(
+        printed.contains("bugs.toml:1:1: there is no such bug"),
+        "{printed}"
+    );
 }
 
 #[test]
 fn only_a_users_entry_names_a_scenario_that_shadows_a_built_in_one() {
     let dir = tempfile::tempdir().expect("a directory");
     unpack(
-        &Path::new(RUNS).join("3.5.1/watch-tombstone.tar.gz"),
+        &Path::new(RUNS).join("embedded/steady-old-reads.tar.gz"),
         dir.path(),
     );
+    relabel(dir.path(), "3.5.16");
     let row = "[[bug]]\nid = \"ours\"\ntitle = \"t\"\ncosts = \"c\"\nseverity = \"data\"\nsource = \"run\"\n\
-               breaks = [\"watch\"]\nreleases = [\"3.5.0..\"]\nscenarios = [\"watch-tombstone\"]\n";
+               breaks = [\"linearizable\"]\nreleases = [\"3.5.0..\"]\nscenarios = [\"compact-rewrite\"]\n";
     write(dir.path(), "bugs.toml", row);
     let mut plan = harness::judging::read_plan(dir.path()).expect("a plan");
+    plan.scenario = "compact-rewrite".into();
     let by_scenario = |plan: &scenarios::plan::Plan, args| {
         write(dir.path(), "plan.toml", &plan.to_toml());
         gauntlet(dir.path(), args)

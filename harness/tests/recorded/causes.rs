@@ -8,9 +8,6 @@ use serde_json::{Value, from_value, json};
 /// The time between two records.
 const TICK_NS: u64 = 100_000_000;
 
-/// A time after the last record of any script.
-const LATER_NS: u64 = 10_000 * TICK_NS;
-
 #[derive(Default)]
 pub(super) struct Script {
     now: u64,
@@ -36,16 +33,7 @@ impl Script {
         script.about.clients = true;
         script.finding.odd = vec!["m3".into()];
         script.finding.members = vec!["m1".into(), "m3".into()];
-        let has = |names: &[&str]| causes.iter().any(|cause| names.contains(&cause.as_str()));
-        if has(&["killed-alone"]) {
-            script.list(&[3], false);
-        } else if has(&[
-            "joined",
-            "learner-with-auth",
-            "newcomer-leads-with-auth",
-            "reused-address",
-            "unnoticed-replacement",
-        ]) {
+        if causes.iter().any(|cause| cause == "joined") {
             script.list(&[1, 2], false);
         } else {
             script.list(&[1, 2, 3], false);
@@ -73,61 +61,20 @@ impl Script {
         let txn = |ops| json!({"op": "txn", "compare": [], "failure": [], "success": ops});
         let read = json!({"op": "range", "key": "a", "revision": 1});
         match cause {
-            "received-snapshot" | "leader-received-snapshot" | "installing-snapshot" => {
+            "received-snapshot" => {
                 self.effect("received_snapshot");
             }
-            "deleted-snapshot" => self.effect("deleted_received_snapshot"),
             "saved-older-snapshot" => {
                 self.effect_on("m3", json!({"kind": "saved_older_snapshot", "index": 705}));
                 self.finding.says += " [705, 707]";
-            }
-            "unnoticed-replacement" => {
-                self.add("leader-changed");
-                self.add("reused-address");
-            }
-            "deposed-in-stall" => {
-                self.lead("m3");
-                self.fault("pause");
-                self.add("successor");
-            }
-            "login" => {
-                self.invoke(
-                    "m3",
-                    json!({"op": "authenticate", "user": "alice", "password": "a"}),
-                );
-                self.cite();
             }
             "overloaded-since-snapshot" => {
                 self.add("received-snapshot");
                 let put = json!({"op": "put", "key": "a", "value": "v"});
                 self.fail(put, 8, "etcdserver: too many requests");
             }
-            "snapshot-since-login" => {
-                self.add("login");
-                self.add("received-snapshot");
-            }
-            "accepted-delete" | "denied-put" => {
-                let op = if cause == "denied-put" {
-                    "put"
-                } else {
-                    "delete"
-                };
-                self.invoke_as_user(json!({"op": op, "key": "a", "value": "v"}));
-                let outcome = if cause == "denied-put" {
-                    json!({"status": "error", "code": 7, "message": "etcdserver: permission denied", "origin": "server"})
-                } else {
-                    let header = json!({"cluster_id": "1", "member_id": "3", "revision": 2, "raft_term": "2"});
-                    json!({"status": "ok", "response": {"op": "delete", "header": header, "deleted": 1}})
-                };
-                let id = self.history.last().expect("the request")["id"].clone();
-                self.history.push(
-                    json!({"type": "return", "id": id, "at": self.now + 1, "outcome": outcome}),
-                );
-            }
-            "timed-out-revocations" => self.effect("timed_out_revocations"),
             "own-requests" => self.about.clients = false,
             "unknown-cause" => {}
-            "received-two-snapshots" => (0..2).for_each(|_| self.effect("received_snapshot")),
             "lost-snapshot-name" => self.lose_power("names", "member/snap/0a.snap.db"),
             "lost-database-name" => self.lose_power("names", "member/snap/db"),
             "lost-installation" => {
@@ -156,64 +103,8 @@ impl Script {
             }
             "tls" => self.about.tls = true,
 
-            "killed" | "killed-before-commit" => self.kill(),
-            "killed-under-load" => {
-                self.put("v");
-                self.kill();
-            }
-            "killed-alone" => {
-                self.put("v");
-                self.cite();
-                self.kill();
-            }
-            "forced-after-write" => {
-                self.add("killed-alone");
-                self.effect("forced_new_cluster");
-            }
-            "killed-in-compaction" | "interrupted-compaction" | "killed-compacting-delete" => {
-                self.compact();
-                self.kill();
-            }
-            "purged-in-shutdown" => {
-                self.effect("purged_wal");
-                let cause = json!({"at": self.now, "how": "stopped", "by": "terminate"});
-                self.process(json!({"kind": "exited", "code": 0}), json!([cause]));
-            }
-            "stopped-after-accounts" => {
-                self.add("changed-accounts");
-                self.kill();
-            }
-            "stopped-after-denial" => {
-                let put = json!({"op": "put", "key": "a", "value": "v"});
-                self.fail(put, 7, "etcdserver: permission denied");
-                self.kill();
-            }
-            "stopped-after-alarm-list" => {
-                self.ask(
-                    maintenance("alarm_list"),
-                    json!({"op": "alarms", "alarms": []}),
-                );
-                self.kill();
-            }
-            "stopped-after-no-space" => {
-                self.add("out-of-space");
-                self.kill();
-            }
-
+            "killed" => self.kill(),
             "defragmented" => self.ask(maintenance("defragment"), json!({"op": "defragment"})),
-            "defragmented-behind" => {
-                self.ask_on(
-                    "m1",
-                    json!({"op": "lease_list"}),
-                    json!({"op": "leases", "leases": []}),
-                );
-                self.now += 3 * TICK_NS;
-                self.add("defragmented");
-                self.kill();
-            }
-            "failed-defragmentation" => self.fail(maintenance("defragment"), 2, "no space left"),
-            "failed-hash" => self.fail(maintenance("hash"), 14, "connection closed"),
-            "read-txn-given-up" => self.fail(txn(json!([read])), 4, "timeout"),
             "refused-read-in-txn" => {
                 let message = "etcdserver: mvcc: required revision has been compacted";
                 self.fail(
@@ -223,23 +114,11 @@ impl Script {
                 );
                 self.kill();
             }
-            "in-transaction" => {
-                self.fail(txn(json!([read])), 2, "rejected");
-                self.cite();
-            }
             "out-of-space" => {
                 let put = json!({"op": "put", "key": "a", "value": "v"});
                 self.fail(put, 8, "etcdserver: mvcc: database space exceeded");
             }
             "corrupt-cluster" => self.fail(read, 15, "etcdserver: corrupt cluster"),
-            "large-write" => self.put("#00000000000000ff:11000000"),
-            "large-responses" => {
-                self.fail(
-                    json!({"op": "range", "key": "a", "values_dropped": true}),
-                    4,
-                    "timeout",
-                );
-            }
             "negative-stream" => {
                 self.fail(
                     json!({"op": "range", "key": "a", "revision": -1, "stream": true}),
@@ -248,18 +127,15 @@ impl Script {
                 );
                 self.cite();
             }
-            "emptied" | "once-empty" => {
-                self.put("v");
-                self.revision += 1;
-                self.ask(
-                    json!({"op": "delete", "key": "a"}),
-                    json!({"op": "delete", "deleted": 1}),
-                );
-            }
             "compacted" => self.compact(),
             "compacted-past" | "compacted-delete" => {
                 if cause == "compacted-delete" {
-                    self.add("emptied");
+                    self.put("v");
+                    self.revision += 1;
+                    self.ask(
+                        json!({"op": "delete", "key": "a"}),
+                        json!({"op": "delete", "deleted": 1}),
+                    );
                 }
                 self.finding.revisions = vec![self.revision];
                 self.compact();
@@ -294,51 +170,7 @@ impl Script {
                 self.ask(json!({"op": "lease_time_to_live", "id": "1"}), response);
                 self.cite();
             }
-            "leader-changed" => {
-                self.lead("m1");
-                self.term += 1;
-                self.lead("m2");
-            }
-            "shifted-leader-clock" => {
-                self.lead("m3");
-                self.effect_on("m3", json!({"kind": "shifted_clock", "offset_ms": -1}));
-            }
-            "repeated-read-index" => {
-                self.effect("retried_read_index");
-                self.term += 1;
-                self.ask_on(
-                    "m1",
-                    json!({"op": "put", "key": "a", "value": "v"}),
-                    json!({"op": "put"}),
-                );
-                self.cite();
-                self.term -= 1;
-                self.ask(
-                    json!({"op": "range", "key": "a"}),
-                    json!({"op": "range", "kvs": [], "count": 0}),
-                );
-                self.cite();
-            }
-            "lagging-leader" => {
-                self.lead("m1");
-                self.ask(
-                    json!({"op": "lease_revoke", "id": "1"}),
-                    json!({"op": "lease_revoke"}),
-                );
-                self.cite();
-            }
-
-            "read-during-permission-change" | "read-after-permission-change" => {
-                let revoke = json!({"op": "auth", "change": "role_revoke_permission", "role": "a", "key": "a", "range_end": "b"});
-                let read = json!({"op": "range", "key": "a"});
-                if cause == "read-during-permission-change" {
-                    self.invoke_as_user(read);
-                    self.ask(revoke, json!({"op": "auth"}));
-                } else {
-                    self.ask(revoke, json!({"op": "auth"}));
-                    self.invoke_as_user(read);
-                }
-            }
+            "repeated-read-index" => self.effect("retried_read_index"),
             "changed-accounts" => self.ask(
                 json!({"op": "auth", "change": "enable"}),
                 json!({"op": "auth"}),
@@ -347,55 +179,17 @@ impl Script {
                 self.process(json!({"kind": "started"}), json!([]));
                 self.list(&[1, 2, 3], false);
             }
-            "learner-with-auth" | "newcomer-leads-with-auth" => {
-                self.add("changed-accounts");
-                self.add("joined");
-                if cause == "learner-with-auth" {
-                    self.add("added-learner");
-                } else {
-                    self.lead("m3");
-                }
-            }
-            "reused-address" => {
-                self.fault("reuse_address");
-                self.fault("member_add");
-                self.add("joined");
-            }
             "added-learner" => self.list(&[1, 2, 3], true),
-            "learner-left" => {
-                self.add("added-learner");
-                self.effect("logged_removal");
-            }
-            "failed-forwarded-promotion" => {
-                self.fail(
-                    json!({"op": "cluster", "call": "promote", "id": "2"}),
-                    4,
-                    "timeout",
-                );
-            }
             "removed" => self.change_member("remove"),
-            "promoted-and-removed" => ["promote", "remove"]
-                .into_iter()
-                .for_each(|call| self.change_member(call)),
-            "promoted-in-upgrade" => {
-                self.change_member("promote");
-                self.release();
+            "purged-in-downgrade" => {
+                self.ask(
+                    maintenance("downgrade_cancel"),
+                    json!({"op": "downgrade", "version": ""}),
+                );
+                self.effect("purged_wal");
             }
             "changed-release" => self.release(),
-            "rejected-update" => {
-                let update = json!({"op": "cluster", "call": "update", "id": "3", "peer_urls": []});
-                self.fail(update, 9, "etcdserver: Peer URLs already exists");
-            }
-
             "negative-watch" => self.watch(json!({"start_revision": -1}), &[]),
-            "many-watches" => (0..512).for_each(|_| self.watch(json!({}), &[])),
-            "requested-progress" => {
-                self.watch(
-                    json!({"progress_notify": true}),
-                    &[json!({"meanwhile": {"asked_first": 1}})],
-                );
-                self.cite();
-            }
             "first-events" | "last-events" => {
                 let kv = json!({"key": "a", "value": "v", "create_revision": 2, "mod_revision": 3, "version": 2});
                 let bare = json!({"events": [{"kind": "put", "kv": kv}]});
@@ -409,34 +203,7 @@ impl Script {
                 }
                 self.cite();
             }
-            "denied-on-stream" => {
-                self.watch(json!({}), &[json!({"created": true})]);
-                self.cite();
-                let denial =
-                    json!({"canceled": true, "cancel_reason": "etcdserver: permission denied"});
-                self.watch(json!({"stream": self.finding.operations[0]}), &[denial]);
-            }
-            "canceled-as-compacted" => {
-                self.watch(
-                    json!({}),
-                    &[json!({"canceled": true, "compact_revision": 5})],
-                );
-                self.cite();
-                self.history.last_mut().expect("its message")["at"] = LATER_NS.into();
-                self.finding.at = Some(LATER_NS);
-            }
-
-            // These are not preconditions, but events that rule one out.
-            "applied_snapshot" | "closed_old_database" => self.effect(cause),
-            "restart" => self.process(json!({"kind": "started"}), json!([])),
-            "m1-leads" => self.lead("m1"),
-            "m3-leads" => self.lead("m3"),
-            "successor" => {
-                self.term += 1;
-                self.lead("m1");
-            }
-            "m3-follows" => self.report_leader("m3", "m1"),
-            "wait" => self.now += 30 * TICK_NS,
+            // This is not a precondition, but an event that rules one out.
             "late-event" => {
                 self.watch(json!({}), &[json!({"created": true})]);
                 self.cite();
@@ -449,11 +216,6 @@ impl Script {
                 self.history
                     .push(json!({"type": "watch", "id": id, "at": at, "response": response}));
                 self.finding.at = Some(at);
-            }
-            "many-closed-watches" => {
-                for _ in 0..512 {
-                    self.fail(json!({"op": "watch", "key": "a"}), 1, "canceled");
-                }
             }
             _ => panic!("add the records that meet {cause}"),
         }
@@ -534,12 +296,6 @@ impl Script {
         at
     }
 
-    /// Sends a request as alice through m3, which does not respond.
-    fn invoke_as_user(&mut self, request: Value) {
-        self.invoke("m3", request);
-        self.history.last_mut().expect("the request")["user"] = "alice".into();
-    }
-
     fn send(&mut self, member: &str, request: Value, outcome: Value) {
         let id = self.invoke(member, request);
         self.history
@@ -585,19 +341,6 @@ impl Script {
         self.ask(
             json!({"op": "compact", "revision": self.revision, "physical": false}),
             json!({"op": "compact"}),
-        );
-    }
-
-    fn lead(&mut self, member: &str) {
-        self.report_leader(member, member);
-    }
-
-    fn report_leader(&mut self, member: &str, leader: &str) {
-        let status = json!({"op": "status", "version": "", "db_size": 1, "leader": leader[1..], "raft_index": "1", "raft_applied_index": "1"});
-        self.ask_on(
-            member,
-            json!({"op": "maintenance", "call": "status"}),
-            status,
         );
     }
 

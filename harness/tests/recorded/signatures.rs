@@ -1,8 +1,8 @@
-//! Tests all signatures at once. A violation matches its own bug and no other, and only if the records have its cause.
+//! Tests all signatures at once. A violation matches its bug only if the records meet the preconditions.
 
 use std::collections::BTreeSet;
 
-use checker::history::{Meanwhile, MemberInfo, ObservationRecord, Record, Request};
+use checker::history::{MemberInfo, ObservationRecord};
 use checker::known::{MemberRelease, Signature};
 use checker::run::{About, Recorded, Records, Run};
 use checker::verdict::{Finding, Guarantee, Kind};
@@ -14,41 +14,13 @@ use testkit::{Extent, sweep};
 use super::causes::Script;
 use super::{runs, unpack};
 
-/// Pairs in which a violation of the first bug also matches the second, because its records have both causes. The first cause
-/// includes the second, such as a kill under load, or one request has both.
-const OVERLAPS: &[(&str, &str)] = &[
-    ("14370", "13766"),
-    ("14571", "13883"),
-    ("14685", "13766"),
-    ("17780", "13766"),
-    ("18667", "13766"),
-    ("19179", "18089"),
-    ("20793", "19557"),
-    ("CVE-2026-33343", "CVE-2026-44283"),
-    ("CVE-2026-44283", "CVE-2026-33343"),
-    ("PR 13676", "13766"),
-    ("PR 20896", "PR 20055"),
-    ("force-new-cluster-loses", "13766"),
-    ("force-new-cluster-loses", "14370"),
-];
-
 /// The preconditions that any member can meet.
-const OF_ANY_MEMBER: &str = "added-learner changed-release compacted compacted-delete compacted-past compacted-rewrite \
-    corrupt-cluster corrupted-value denied-on-stream emptied endless-ttl first-events forced-after-write in-transaction \
-    interrupted-compaction lagging-leader large-write last-events leader-changed negative-lease negative-stream once-empty out-of-space \
-    promoted-and-removed promoted-in-upgrade rejected-update renewed-at-deadline repeated-read-index requested-progress restored \
-    shifted-leader-clock own-requests";
+const OF_ANY_MEMBER: &str = "added-learner changed-accounts changed-release compacted compacted-delete compacted-past \
+    compacted-rewrite corrupt-cluster corrupted-value endless-ttl first-events last-events negative-lease negative-stream \
+    out-of-space own-requests renewed-at-deadline repeated-read-index restored tls";
 
 /// The preconditions that describe the finding or the cluster, and not an earlier event.
-const TIMELESS: &str = "endless-ttl in-transaction lagging-leader negative-stream own-requests repeated-read-index requested-progress";
-
-fn share_a_release(one: &Bug, other: &Bug) -> bool {
-    let contains_a_start = |one: &Bug, other: &Bug| {
-        let mut ranges = other.releases.ranges().iter();
-        ranges.any(|range| one.releases.affects(&range.from))
-    };
-    contains_a_start(one, other) || contains_a_start(other, one)
-}
+const TIMELESS: &str = "endless-ttl negative-stream own-requests tls";
 
 fn matches(bug: &Bug, run: &Run<'_>, guarantee: Guarantee, finding: &Finding) -> bool {
     bug.shows.iter().any(|signature| {
@@ -57,24 +29,11 @@ fn matches(bug: &Bug, run: &Run<'_>, guarantee: Guarantee, finding: &Finding) ->
     })
 }
 
-/// Adds a pair for each other bug of one of `own`'s releases that the violation matches.
-fn add_overlaps(
-    overlaps: &mut BTreeSet<(&'static str, &'static str)>,
-    own: &'static Bug,
-    is_matched: impl Fn(&Bug) -> bool,
-) {
-    let others = bugs::record()
-        .iter()
-        .filter(|other| *other != own && share_a_release(own, other) && is_matched(other));
-    overlaps.extend(others.map(|other| (own.id.as_str(), other.id.as_str())));
-}
-
-fn a_violation_matches_only_its_bug_and_only_with_its_cause(extent: Extent) {
-    let mut overlaps = BTreeSet::new();
+fn a_violation_matches_its_bug_only_with_its_preconditions(extent: Extent) {
     let mut problems = Vec::new();
     for bug in bugs::record() {
         for signature in &bug.shows {
-            let found = check_scripted(bug, signature, &mut overlaps);
+            let found = check_scripted(bug, signature);
             problems.extend(found.map(|problem| format!("{bug} {problem}: {signature:?}")));
         }
     }
@@ -82,21 +41,11 @@ fn a_violation_matches_only_its_bug_and_only_with_its_cause(extent: Extent) {
     for archive in extent.cases(runs(), 12) {
         let dir = tempfile::tempdir().expect("a directory");
         unpack(&archive, dir.path());
-        for (bug, problem) in check_recorded(dir.path(), &mut overlaps) {
+        for (bug, problem) in check_recorded(dir.path()) {
             recorded_bugs.insert(&bug.id);
             let name = archive.display();
             problems.extend(problem.map(|problem| format!("{name}: {bug} {problem}")));
         }
-    }
-    let mut listed = BTreeSet::from_iter(OVERLAPS.iter().copied());
-    if !extent.is_full() {
-        listed.retain(|pair| overlaps.contains(pair));
-    }
-    for pair in overlaps.symmetric_difference(&listed) {
-        problems.push(format!(
-            "overlap, or listed as one: {} and {}",
-            pair.0, pair.1
-        ));
     }
     assert!(problems.is_empty(), "{problems:#?}");
     assert!(
@@ -104,114 +53,29 @@ fn a_violation_matches_only_its_bug_and_only_with_its_cause(extent: Extent) {
         "{recorded_bugs:?}"
     );
 }
-sweep!(a_violation_matches_only_its_bug_and_only_with_its_cause);
+sweep!(a_violation_matches_its_bug_only_with_its_preconditions);
 
 #[test]
-fn a_kill_explains_nothing_if_a_backup_replaced_the_files_that_it_left() {
+fn an_event_that_was_written_after_a_watch_began_is_not_among_its_first() {
+    let signature = Signature {
+        after: vec!["first-events".into()],
+        says: "any".into(),
+        ..Signature::default()
+    };
     let symptom = Finding {
-        kind: Some(Kind {
-            what: "inversion".into(),
-            ..Kind::default()
-        }),
+        kind: Some(Kind::default()),
+        says: "any".into(),
         ..Finding::default()
     };
-    for (causes, expected) in [
-        (["restored", "killed-in-compaction"], true),
-        (["killed-in-compaction", "restored"], false),
-    ] {
-        let (recorded, about, finding) = Script::of(&causes.map(String::from), &symptom).finish();
+    for (events, is_met) in [("first-events", true), ("late-event", false)] {
+        let (recorded, about, finding) = Script::of(&[events.into()], &symptom).finish();
         let run = in_current_format(&recorded, about);
-        let bug = bugs::find("17780").expect("a bug");
-        let is_matched = matches(bug, &run, Guarantee::Linearizable, &finding);
-        assert_eq!(is_matched, expected, "{causes:?}");
-    }
-}
-
-/// Each row has a precondition, events that meet it, and similar events that another mistake would leave.
-#[test]
-fn a_similar_history_does_not_meet_a_precondition() {
-    let stall = "deposed-in-stall";
-    let race = "read-during-permission-change";
-    for (precondition, meeting, similar) in [
-        (stall, "deposed-in-stall", "m3-leads partitioned successor"),
-        (stall, "deposed-in-stall", "m3-leads successor"),
-        (
-            stall,
-            "deposed-in-stall wait m3-follows",
-            "deposed-in-stall m3-follows wait",
-        ),
-        (
-            stall,
-            "deposed-in-stall m3-follows wait wait timed-out-revocations",
-            "deposed-in-stall m3-follows timed-out-revocations wait wait",
-        ),
-        (
-            "installing-snapshot",
-            "received-snapshot applied_snapshot",
-            "received-snapshot applied_snapshot closed_old_database",
-        ),
-        (
-            "installing-snapshot",
-            "received-snapshot closed_old_database",
-            "received-snapshot killed restart",
-        ),
-        (
-            "unnoticed-replacement",
-            "unnoticed-replacement",
-            "unnoticed-replacement killed restart",
-        ),
-        (
-            "unnoticed-replacement",
-            "unnoticed-replacement",
-            "m1-leads reused-address",
-        ),
-        ("leader-changed", "m3-leads killed", "m1-leads killed"),
-        (race, race, "read-after-permission-change"),
-        (
-            race,
-            race,
-            "read-during-permission-change received-snapshot",
-        ),
-        (
-            race,
-            "read-during-permission-change accepted-delete",
-            "read-during-permission-change accepted-delete denied-put",
-        ),
-        (
-            "snapshot-since-login",
-            "snapshot-since-login",
-            "received-snapshot login",
-        ),
-        ("first-events", "first-events", "late-event"),
-        ("many-watches", "many-watches", "many-closed-watches"),
-    ] {
-        let signature = Signature {
-            after: vec![precondition.into()],
-            says: "any".into(),
-            ..Signature::default()
-        };
-        let symptom = Finding {
-            kind: Some(Kind::default()),
-            says: "any".into(),
-            ..Finding::default()
-        };
-        let is_met = |events: &str| {
-            let events: Vec<_> = events.split(' ').map(String::from).collect();
-            let (recorded, about, finding) = Script::of(&events, &symptom).finish();
-            let run = in_current_format(&recorded, about);
-            signature.matches(&run, Guarantee::Lease, &finding)
-        };
-        assert!(is_met(meeting), "{meeting}");
-        assert!(!is_met(similar), "{similar}");
+        assert_eq!(signature.matches(&run, Guarantee::Watch, &finding), is_met);
     }
 }
 
 /// Checks a signature on the smallest records that have its causes. Returns what is wrong.
-fn check_scripted(
-    bug: &'static Bug,
-    signature: &Signature,
-    overlaps: &mut BTreeSet<(&'static str, &'static str)>,
-) -> Option<&'static str> {
+fn check_scripted(bug: &'static Bug, signature: &Signature) -> Option<&'static str> {
     let kind = Kind {
         what: signature.what.first().map_or("lost", |what| what).into(),
         request: signature.request.clone(),
@@ -247,15 +111,11 @@ fn check_scripted(
     if !is_matched(causes, |_| {}) {
         return Some("does not match with its causes");
     }
-    let (recorded, about, finding) = Script::of(causes, &symptom).finish();
-    let run = in_current_format(&recorded, about);
-    add_overlaps(overlaps, bug, |other| {
-        matches(other, &run, guarantee, &finding)
-    });
     for index in 0..causes.len() {
-        // The cause after this one contains a kill too.
-        let is_implied = index == 0 && causes.len() > 1 && causes[0] == "killed";
         let rest = [&causes[..index], &causes[index + 1..]].concat();
+        // The records of a rejected read end with a kill.
+        let is_implied =
+            causes[index] == "killed" && rest.iter().any(|cause| cause == "refused-read-in-txn");
         if !is_implied && is_matched(&rest, |_| {}) {
             return Some("matches without one of its causes");
         }
@@ -274,10 +134,7 @@ fn check_scripted(
 }
 
 /// Checks each violation of a recorded run that matches a signature of its bug. Returns the bug, and what is wrong.
-fn check_recorded(
-    dir: &std::path::Path,
-    overlaps: &mut BTreeSet<(&'static str, &'static str)>,
-) -> Vec<(&'static Bug, Option<String>)> {
+fn check_recorded(dir: &std::path::Path) -> Vec<(&'static Bug, Option<String>)> {
     let judgement = harness::judging::judgement(dir).expect("a run");
     let recorded = Recorded::read(dir).expect("a run");
     let run = Run::of(&recorded, about(&recorded));
@@ -294,10 +151,6 @@ fn check_recorded(
         if own.is_empty() {
             continue;
         }
-        add_overlaps(overlaps, bug, |other| {
-            let mut own = own.iter();
-            own.any(|(guarantee, finding)| matches(other, &run, *guarantee, finding))
-        });
         results.push((bug, None));
         for signature in &bug.shows {
             for cause in &signature.after {
@@ -309,7 +162,7 @@ fn check_recorded(
                     continue;
                 }
                 let edited = without(&recorded, cause);
-                if is_matched(&in_current_format(&edited, about(&recorded))) {
+                if is_matched(&in_current_format(&edited, about(&edited))) {
                     results.push((bug, Some(format!("matches without {cause}"))));
                 }
             }
@@ -349,55 +202,21 @@ fn about(recorded: &Recorded) -> About {
 fn without(recorded: &Recorded, cause: &str) -> Recorded {
     let mut run = recorded.clone();
     match cause {
-        "defragmented" | "defragmented-behind" => remove(&mut run, r#""call":"defragment""#),
-        "promoted-in-upgrade" => remove(&mut run, r#""call":"promote""#),
-        "compacted-rewrite"
-        | "compacted-delete"
-        | "compacted-past"
-        | "killed-compacting-delete" => {
+        "defragmented" => remove(&mut run, r#""call":"defragment""#),
+        "compacted" | "compacted-rewrite" | "compacted-delete" | "compacted-past" => {
             remove(&mut run, r#""op":"compact""#);
         }
-        "changed-accounts" | "stopped-after-accounts" => remove(&mut run, r#""op":"auth""#),
+        "changed-accounts" => remove(&mut run, r#""op":"auth""#),
+        "changed-release" => remove(&mut run, r#""type":"membership""#),
         "refused-read-in-txn" => remove(&mut run, r#""origin":"server""#),
         "joined" => remove(&mut run, r#""kind":"started""#),
         "endless-ttl" => remove(&mut run, r#""ttl":9223372036"#),
-        "killed" | "killed-alone" | "killed-before-commit" | "killed-under-load" => {
+        "killed" => {
             remove(&mut run, r#""signal":9"#);
             remove(&mut run, r#""kind":"exited""#);
             remove(&mut run, r#""type":"crash_states""#);
         }
-        "leader-changed" => {
-            run.observations.list.clear();
-            edit(&mut run.history, |text| {
-                Some(text.replace(r#""raft_term":""#, r#""raft_term":"7","was":""#))
-            });
-        }
-        "lagging-leader" => {
-            let on_one = |text: &str| {
-                Some(
-                    text.replace(r#""m2""#, r#""m1""#)
-                        .replace(r#""m3""#, r#""m1""#),
-                )
-            };
-            edit(&mut run.history, on_one);
-            edit(&mut run.observations, on_one);
-        }
-        // The notifications were periodic ones.
-        "requested-progress" => {
-            for record in &mut run.history.list {
-                if let Record::Watch(delivery) = record {
-                    delivery.response.meanwhile = Meanwhile {
-                        read_from: 1,
-                        ..Meanwhile::default()
-                    };
-                } else if let Record::Invoke(invoke) = record
-                    && let Request::Watch(watch) = &mut invoke.request
-                {
-                    watch.progress_notify = true;
-                }
-            }
-        }
-        "forced-after-write" | "received-snapshot" => remove(&mut run, r#""type":"effect""#),
+        "forced-new-cluster" | "received-snapshot" => remove(&mut run, r#""type":"effect""#),
         _ => panic!("say here how to remove {cause} from a recorded run"),
     }
     run

@@ -401,10 +401,10 @@ fn known_bug(judgement: &Judgement) -> Option<&'static bugs::Bug> {
     let ([known], 0) = (judgement.known.as_slice(), judgement.new) else {
         return None;
     };
-    if focus::regression(&judgement).is_some() {
+    if focus::regression(&judgement).is_some() || known.only_resembles {
         return None;
     }
-    bugs::record().iter().find(|bug| bug.name() == known.issue)
+    bugs::find_by_name(&known.issue)
 }
 
 const ETCD: &str = "https://github.com/etcd-io/etcd";
@@ -460,10 +460,14 @@ pub(super) fn fix(report: &Report<'_>) -> (String, Vec<Bug>) {
                 describe_new(report, judgement, &fixed)
             ));
         }
-        [only] => text.push(format!("A known bug, {}: {}.", only.fixed(), only.name)),
-        several if judgement.known.iter().all(|known| known.ambiguous) => {
-            text.push(format!("A known bug: {}.", list(several, " or ")));
+        some if judgement.known.iter().any(|known| known.only_resembles) => {
+            let bugs = verb(some.len(), "a known bug", "known bugs");
+            text.push(format!(
+                "It resembles {bugs}: {}. One run cannot rule out a regression, so a job repeats it.",
+                list(some, "; ")
+            ));
         }
+        [only] => text.push(format!("A known bug, {}: {}.", only.fixed(), only.name)),
         several => {
             let number = several.len();
             text.push(format!("{number} known bugs: {}.", list(several, "; ")));
@@ -557,7 +561,7 @@ fn describe_new(report: &Report<'_>, judgement: &Judgement, fixed: &[Bug]) -> St
             |bug: &Bug| Some(format!("{}, fixed in {}", bug.name, bug.fixed_in.as_ref()?));
         let bugs: Vec<_> = fixed.iter().filter_map(describe).collect();
         return format!(
-            "This matches {}. The build may lack the fix.",
+            "This resembles {}. The build may lack the fix.",
             bugs.join(", or ")
         );
     }

@@ -51,17 +51,6 @@ pub fn on_target<'a>(judgement: &'a Judgement, target: &Target) -> Cow<'a, Judge
     }
 }
 
-/// Like [`on`], for the most prominent violation of the known bug with this name. Unchanged if the verdict has none.
-pub fn on_bug<'a>(judgement: &'a Judgement, bug: &str) -> Cow<'a, Judgement> {
-    let mut wanted = Failure::of(judgement);
-    wanted.retain(|failure| failure.known == [bug]);
-    let target = Target {
-        wanted,
-        ..Target::default()
-    };
-    on_target(judgement, &target)
-}
-
 /// A copy of `judgement` whose reports say that its violation only resembles the known bugs. Other runs have shown
 /// that, and `reason` is a clause that says how.
 pub fn as_regression(judgement: &Judgement, reason: &str) -> Judgement {
@@ -100,14 +89,10 @@ pub fn without_other_bugs(judgement: &Judgement) -> Cow<'_, Judgement> {
     let Some((failure, _)) = failures.find(|(_, finding)| Some(*finding) == chosen) else {
         return Cow::Borrowed(judgement);
     };
-    let is_ambiguous = judgement
-        .known
-        .iter()
-        .any(|bug| bug.ambiguous && failure.known.contains(&bug.issue));
     let mut narrowed = judgement.clone();
     narrowed.new = u64::from(failure.is_new());
     narrowed
         .known
-        .retain(|bug| failure.known.contains(&bug.issue) || is_ambiguous && bug.ambiguous);
+        .retain(|bug| failure.known.contains(&bug.issue));
     Cow::Owned(narrowed)
 }

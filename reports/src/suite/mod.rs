@@ -166,6 +166,19 @@ pub struct Store {
     /// What the build has that gauntlet does not know, ordered by kind.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unknown: Vec<UnknownPart>,
+    /// The failures that resembled known bugs, and that further runs have let pass.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub resemblances: Vec<Resemblance>,
+}
+
+/// Why a failure of the user's own build passed, although it only resembles a known bug.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Resemblance {
+    /// The bug's name, such as `etcd #22209`.
+    pub bug: String,
+    pub scenario: String,
+    /// A clause, such as `it did not recur in 4 repeats`.
+    pub reason: String,
 }
 
 /// A bug planted in the embedded store to verify that gauntlet detects it.

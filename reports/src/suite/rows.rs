@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 use checker::history::words::{and, count};
 use checker::verdict::Exit;
 
-use super::{Cell, Outcome, Run, Suite};
+use super::{Cell, Outcome, Resemblance, Run, Suite};
 use crate::{Bug, capital, clock};
 
 pub(super) struct Row<'a> {
@@ -245,7 +245,18 @@ pub(super) fn known_bugs(suite: &Suite) -> impl Iterator<Item = KnownBug<'_>> {
         };
         let run = suite.kept_run(bug);
         let violated = run.map(Run::violated);
-        let sentences: Vec<_> = [title, Some(fix), violated].into_iter().flatten().collect();
+        let mut sentences: Vec<_> = [title, Some(fix), violated].into_iter().flatten().collect();
+        sentences.retain(|sentence| !sentence.is_empty());
+        for passed in suite.stores.iter().flat_map(|store| &store.resemblances) {
+            if passed.bug.trim_start_matches("etcd ") == bug.name {
+                let Resemblance {
+                    scenario, reason, ..
+                } = passed;
+                sentences.push(format!(
+                    "A failure in {scenario} resembles it, and passes: {reason}."
+                ));
+            }
+        }
         KnownBug {
             bug,
             description: sentences.join(" ").trim_end().to_owned(),

@@ -2,7 +2,6 @@
 //!
 //! These are warnings and not errors, because a file may have been written for another version.
 
-use checker::history::FaultAction;
 use checker::known::{Signature, is_fingerprint};
 use checker::verdict::FindingKind;
 
@@ -20,13 +19,7 @@ pub(super) fn unknown_values(bug: &Bug, methods: &[&str]) -> Vec<String> {
         .iter()
         .chain(&bug.causes)
         .flat_map(|signature| in_signature(signature, methods));
-    let actions: Vec<_> = FaultAction::ALL
-        .iter()
-        .map(|action| action.name())
-        .collect();
-    let provoking = bug.provoked_by.iter();
     marks
-        .chain(provoking.filter_map(|action| unknown("provoked_by", action, &actions)))
         .chain(signatures)
         .map(|warning| format!("bug {:?}: {warning}", bug.id))
         .collect()
@@ -113,66 +106,17 @@ mod tests {
         unknown_values(&bugs[0], &["KV/Range", "KV/Put"])
     }
 
-    /// The kinds of finding that name the request that causes them.
-    const NAME_THEIR_CAUSE: [&str; 11] = [
-        "added-by-nested-txn",
-        "lease-keys",
-        "lock-without-key",
-        "nested-txn",
-        "previous-value-in-nested-txn",
-        "previous-value-in-txn",
-        "progress-ignored",
-        "unguarded",
-        "watched-to-the-end",
-        // The requests that cause these two are withheld until the bug is fixed.
-        "earlier-password",
-        "password-refused",
-    ];
-
-    /// Messages that state their cause: an assertion that is itself the bug, and a rejection with the outage that the
-    /// runner verified.
-    const STATE_THEIR_CAUSE: [&str; 2] =
-        ["isn't equal to snapshot index", "while a voter was down"];
-
-    fn has_evidence(signature: &Signature) -> bool {
-        // `away` looks only at the names of steps.
-        let is_recorded = |name: &String| Precondition::from_name(name).is_some() && name != "away";
-        if !signature.after.is_empty() {
-            return signature.after.iter().all(is_recorded);
-        }
-        let is_exact = |kind: &String| NAME_THEIR_CAUSE.contains(&kind.as_str());
-        !signature.site.is_empty()
-            || !signature.request.is_empty()
-            || is_fingerprint(&signature.says)
-            || !signature.field.is_empty()
-            || STATE_THEIR_CAUSE
-                .iter()
-                .any(|text| signature.says.contains(text))
-            || signature.says.is_empty() && signature.what.iter().all(is_exact)
-    }
-
     #[test]
-    fn every_built_in_signature_needs_evidence_of_its_cause() {
+    fn built_in_signatures_name_no_action_and_every_crash_has_one() {
         for bug in super::super::built_in() {
-            for signature in &bug.shows {
-                assert!(has_evidence(signature), "{bug}: {signature:?}");
+            for name in bug.shows.iter().flat_map(|signature| &signature.after) {
+                assert!(Precondition::from_name(name).is_some(), "{bug}: {name}");
             }
             let is_crash = bug.breaks.contains(&Guarantee::ProcessStaysUp)
                 && !bug.releases.ranges().is_empty();
             assert!(
                 !is_crash || !bug.shows.is_empty(),
                 "{bug} needs a signature"
-            );
-        }
-        for lacking in [
-            r#"what = "lost""#,
-            r#"says = "failed to start""#,
-            r#"after = "away""#,
-            r#"after = ["killed", "defragment"]"#,
-        ] {
-            assert!(
-                !has_evidence(&toml::from_str(lacking).unwrap()),
-                "{lacking}"
             );
         }
     }

@@ -3,10 +3,9 @@
 //! It is the only source of facts about known bugs: scenario expectations, the bugs that can be planted, the bugs
 //! that the self-test must detect, and the bugs that verdicts name.
 //!
-//! A built-in signature needs evidence of its bug's cause. It names no action in `after`, because an action, like
-//! `away`, only says that a step began. Without a precondition, it must name the crash's `site`, or the wrong `request`
-//! or `field`, or have a kind or message that states the cause. A bug whose cause nobody knows has the precondition
-//! `unknown-cause`.
+//! A signature only names a failure: on a user's build, `runner::campaign::resolution` decides whether a job passes with it.
+//! A built-in one names no action in `after`, because an action only says that a step began. A bug whose cause nobody knows
+//! has the precondition `unknown-cause`.
 //!
 //! The `scenarios` and `sometimes` of a built-in entry mean only built-in scenarios and identical files. Another file
 //! with such a name gets `shadows_built_in = true` in its plan. A user's entries apply to every scenario of that name.
@@ -17,6 +16,7 @@ mod lint;
 mod plant;
 mod read;
 mod releases;
+mod retired;
 
 use std::fmt;
 use std::path::Path;
@@ -77,18 +77,19 @@ pub struct Bug {
     /// The scenarios that reliably reproduce the bug when it is enabled in the embedded store, if they differ from
     /// `scenarios`. Required for a bug that no release has.
     switched_on: Option<Vec<String>>,
-    /// Whether the bug is a race that few runs lose, except in the scenarios that it lists.
-    #[serde(default)]
-    rare: bool,
-    /// The actions that make a rare bug frequent.
-    #[serde(default)]
-    provoked_by: Vec<String>,
+    /// Whether a user's entry passes a job on the user's own build. By default it does.
+    accept: Option<bool>,
+    /// One for each `[[accept]]` table that names the bug: the only scenario in which it is accepted, if any.
+    #[serde(skip)]
+    accepted_in: Vec<Option<String>>,
+    /// Keys of earlier releases. See [`retired`].
+    rare: Option<bool>,
+    provoked_by: Option<Vec<String>>,
+    loses_max: Option<usize>,
     pub source: Source,
     /// A violation in one of the bug's scenarios is attributed to the bug only if it has one of these kinds of finding.
     #[serde(default)]
     pub marks: Vec<String>,
-    /// The most consecutive acknowledged writes that the bug loses in one crash, if there is a limit.
-    pub loses_max: Option<usize>,
     /// Whether the entry comes from a user's file.
     #[serde(skip)]
     pub(crate) is_users: bool,
@@ -259,23 +260,25 @@ impl Bug {
         self.defect.is_some() || !self.shows.is_empty()
     }
 
-    #[doc(hidden)]
-    pub fn is_rare(&self) -> bool {
-        self.rare
+    /// Whether a failure that matches this bug may be a regression instead: the store is the user's own build, and the user
+    /// does not accept the bug in this scenario.
+    pub fn may_hide_regression(&self, store: &StorePin, scenario: &str) -> bool {
+        let mut tables = self.accepted_in.iter();
+        let is_accepted = self.is_users && self.accept != Some(false)
+            || tables.any(|only| only.as_ref().is_none_or(|name| name == scenario))
+            || self.is_declared_by(store);
+        store.is_own_build() && !is_accepted
     }
 
-    /// Whether the bug cannot be the cause of a failure that most runs of this scenario have.
-    #[doc(hidden)]
-    pub fn is_rare_in(&self, scenario: &str) -> bool {
-        let mut listed = self.scenarios.iter().chain(&self.sometimes);
-        self.rare && listed.all(|name| name != scenario)
-    }
-
-    /// Whether a plan has a step after which the bug is not rare.
-    #[doc(hidden)]
-    pub fn is_provoked_by(&self, plan: &Plan) -> bool {
-        let mut actions = plan.steps.iter().map(|step| step.action.name());
-        actions.any(|action| self.provoked_by.iter().any(|name| name == action))
+    /// How often a plan reproduces the bug, if these are the scenarios that nearly always do.
+    pub fn frequency_in(&self, plan: &Plan, scenarios: &[String]) -> Frequency {
+        if self.lists(scenarios, plan) {
+            Frequency::Always
+        } else if self.lists(&self.sometimes, plan) {
+            Frequency::Sometimes
+        } else {
+            Frequency::Unknown
+        }
     }
 
     /// The scenario that best reproduces the bug. `None` if no scenario does so often enough.
@@ -328,6 +331,9 @@ macro_rules! files {
         )),+]
     };
 }
+
+/// The start of the `difference` of an `[[accept]]` table that accepts a known bug. The bug's ID follows.
+pub const ACCEPTED_BUG: &str = "bug:";
 
 const ETCD: &str = "etcd";
 
@@ -393,9 +399,14 @@ pub fn load(
                 source,
             })?;
         let mut reserved = bugs.clone();
-        reserved.retain(|bug| !bug.replaceable && !bug.rare);
-        let (mut users, mut messages) = (Vec::new(), Vec::new());
-        for bug in read::parse_beside(&reserved, file, &text)? {
+        reserved.retain(|bug| !bug.replaceable);
+        let mut users = Vec::new();
+        let read::Parsed {
+            bugs: entries,
+            accepted,
+            warnings: mut messages,
+        } = read::parse_beside(&reserved, file, &text)?;
+        for bug in entries {
             let unknown = lint::unknown_values(bug.get_ref(), methods).into_iter();
             messages.extend(unknown.map(|message| (bug.span().start, message)));
             bugs.retain(|built_in| built_in.id != bug.get_ref().id);
@@ -405,19 +416,30 @@ pub fn load(
             });
         }
         bugs.append(&mut users);
+        for table in accepted {
+            let start = table.span().start;
+            let read::Accept {
+                difference,
+                scenario,
+            } = table.into_inner();
+            let Some(id) = difference.strip_prefix(ACCEPTED_BUG) else {
+                continue;
+            };
+            let Some(bug) = bugs.iter_mut().find(|bug| bug.has_id(id)) else {
+                return Err(Error::File {
+                    file: file.into(),
+                    problems: Problem::all_at(&text, vec![(start, no_such_bug(id, &bugs))]),
+                });
+            };
+            bug.accepted_in.push(scenario);
+        }
         let problems = Problem::all_at(&text, messages).into_iter();
         warnings.extend(problems.map(|problem| format!("{file}:{problem}")));
     }
     for id in forgotten {
         if !bugs.iter().any(|bug| bug.has_id(id)) {
             let id = id.trim_start_matches('#');
-            let hint = nearest(
-                id,
-                &bugs.iter().map(|bug| bug.id.as_str()).collect::<Vec<_>>(),
-            );
-            let unknown = format!(
-                "--forget {id}: there is no such bug{hint}; `gauntlet list --bugs` lists them all"
-            );
+            let unknown = format!("--forget {id}: {}", no_such_bug(id, &bugs));
             return Err(Error::Plan(vec![unknown]));
         }
     }
@@ -431,6 +453,12 @@ pub fn load(
         "the known-bug list must be changed before it is read"
     );
     Ok(warnings)
+}
+
+fn no_such_bug(id: &str, bugs: &[Bug]) -> String {
+    let ids: Vec<_> = bugs.iter().map(|bug| bug.id.as_str()).collect();
+    let hint = nearest(id, &ids);
+    format!("there is no such bug{hint}; `gauntlet list --bugs` lists them all")
 }
 
 fn worst_first(mut bugs: Vec<Bug>) -> Vec<Bug> {
@@ -463,6 +491,22 @@ pub fn find(id: &str) -> Option<&'static Bug> {
     record().iter().find(|bug| bug.has_id(id))
 }
 
+/// The known release that is most like a build of etcd or of a store that wraps etcd.
+pub fn nearest_release(store: &StorePin) -> Option<Version> {
+    let version = match store.kind {
+        StoreKind::Etcd => store.release()?,
+        StoreKind::Command => store.wrapped_etcd.parse().ok()?,
+        StoreKind::Embedded => return None,
+    };
+    let release = Version::new(version.major, version.minor, version.patch);
+    Some(release.min(newest_known(&version).clone()))
+}
+
+/// The bug that verdicts call by this name.
+pub fn find_by_name(name: &str) -> Option<&'static Bug> {
+    record().iter().find(|bug| bug.name() == name)
+}
+
 /// The known bugs of all stores that this plan runs. Each comes with its range of affected releases, taken from the
 /// first store that has the bug.
 pub fn of(plan: &Plan) -> Vec<(&'static Bug, &'static Range)> {
@@ -491,12 +535,12 @@ pub fn fixed_in_store(plan: &Plan) -> Vec<KnownBug> {
             Some(KnownBug {
                 name: bug.name(),
                 shows: bug.signatures(),
+                here: bug.frequency_in(plan, &bug.scenarios),
                 title: bug.title,
                 state,
                 breaks: bug.breaks,
-                here: Frequency::Unknown,
                 marks: bug.marks,
-                loses_max: bug.loses_max,
+                own_build: None,
             })
         })
         .collect()
@@ -597,6 +641,22 @@ mod tests {
             plan.store.version = version.into();
             let has = of(&plan).iter().any(|(bug, _)| bug.id == "22209");
             assert_eq!(has, known, "{version}");
+        }
+    }
+
+    #[test]
+    fn the_nearest_release_is_the_version_itself_or_the_newest_known_one() {
+        for (version, nearest) in [
+            ("3.5.4", Version::new(3, 5, 4)),
+            ("3.6.0-rc.1", Version::new(3, 6, 0)),
+            ("3.5.99", NEWEST[1].clone()),
+            ("3.8.0-alpha.0", NEWEST[3].clone()),
+        ] {
+            let pin = StorePin {
+                version: version.into(),
+                ..StorePin::default()
+            };
+            assert_eq!(nearest_release(&pin), Some(nearest));
         }
     }
 

@@ -19,32 +19,49 @@ use crate::steps::ACTIONS;
 /// Parses a known-bug file. `file` is its name in error messages.
 /// Fails with [`Error::File`], which lists each problem with its line and column.
 pub fn parse(file: &str, text: &str) -> Result<Vec<Bug>, Error> {
-    let bugs = parse_beside(&[], file, text)?;
+    let bugs = parse_beside(&[], file, text)?.bugs;
     Ok(bugs.into_iter().map(Spanned::into_inner).collect())
 }
 
-/// Like [`parse`], but also returns each bug's position in the file, and rejects IDs that `others` already use.
-pub(super) fn parse_beside(
-    others: &[Bug],
-    file: &str,
-    text: &str,
-) -> Result<Vec<Spanned<Bug>>, Error> {
+pub(super) struct Parsed {
+    pub(super) bugs: Vec<Spanned<Bug>>,
+    pub(super) accepted: Vec<Spanned<Accept>>,
+    /// Each with its offset in the file.
+    pub(super) warnings: Vec<(usize, String)>,
+}
+
+/// What the list needs of an `[[accept]]` table. A comparison validates the tables that accept its differences.
+#[derive(Deserialize)]
+pub(super) struct Accept {
+    #[serde(default)]
+    pub(super) difference: String,
+    pub(super) scenario: Option<String>,
+}
+
+/// Like [`parse`], but also returns the rest of the file, and rejects IDs that `others` already use.
+pub(super) fn parse_beside(others: &[Bug], file: &str, text: &str) -> Result<Parsed, Error> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct File {
         #[serde(default)]
         bug: Vec<Spanned<Bug>>,
-        /// Accepts and ignores the file's `[[accept]]` tables. They list intended differences between two builds, and
-        /// only `gauntlet ci --against` reads them.
-        #[serde(default, rename = "accept")]
-        _accept: Vec<serde::de::IgnoredAny>,
+        #[serde(default)]
+        accept: Vec<Spanned<Accept>>,
     }
     let reject = |problems| Error::File {
         file: file.into(),
         problems,
     };
-    let File { bug: bugs, .. } =
-        toml::from_str(text).map_err(|error| reject(vec![Problem::from_toml(text, &error)]))?;
+    let File {
+        bug: mut bugs,
+        accept: accepted,
+    } = toml::from_str(text).map_err(|error| reject(vec![Problem::from_toml(text, &error)]))?;
+    let mut warnings = Vec::new();
+    for bug in &mut bugs {
+        let start = bug.span().start;
+        let messages = super::retired::remove(bug.get_mut()).into_iter();
+        warnings.extend(messages.map(|message| (start, message)));
+    }
     let mut problems = Vec::new();
     let mut ids = BTreeSet::from_iter(others.iter().map(|other| &other.id));
     for bug in &bugs {
@@ -54,7 +71,11 @@ pub(super) fn parse_beside(
         }
     }
     if problems.is_empty() {
-        Ok(bugs)
+        Ok(Parsed {
+            bugs,
+            accepted,
+            warnings,
+        })
     } else {
         Err(reject(Problem::all_at(text, problems)))
     }
@@ -193,6 +214,31 @@ mod tests {
             let error = shows(text).unwrap_err().to_string();
             assert!(error.contains(says), "{error}");
         }
+    }
+
+    #[test]
+    fn an_entry_with_a_retired_key_or_precondition_loads_but_accepts_nothing() {
+        let read = |lines: &str| {
+            let text = format!("{ROW}breaks = [\"durable\"]\n{lines}\n");
+            let Parsed {
+                mut bugs, warnings, ..
+            } = parse_beside(&[], "my.toml", &text).unwrap();
+            let bug = Bug {
+                is_users: true,
+                ..bugs.remove(0).into_inner()
+            };
+            let after = bug.shows.iter().flat_map(|shows| shows.after.clone());
+            let is_accepted = !bug.may_hide_regression(&Default::default(), "mine");
+            (is_accepted, warnings.len(), after.collect::<Vec<_>>())
+        };
+        assert_eq!(read(""), (true, 0, Vec::new()));
+        assert_eq!(read("accept = false"), (false, 0, Vec::new()));
+        assert_eq!(read("rare = true\nloses_max = 4"), (false, 2, Vec::new()));
+        assert_eq!(read("loses_max = 4\naccept = true"), (true, 1, Vec::new()));
+        assert_eq!(
+            read("shows = { what = 'lost', after = ['emptied', 'killed-alone'] }"),
+            (false, 2, vec!["killed".to_owned()])
+        );
     }
 
     #[test]

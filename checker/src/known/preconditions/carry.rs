@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::errors;
 
 use super::{
-    CARRIED, SECOND_NS, compaction_before, deletes, has_rejected_read, is_abandoned_read_txn,
-    is_negative_grant, is_negative_watch, may_have_acted, rewritten,
+    CARRIED, deletes, has_rejected_read, is_negative_grant, is_negative_watch, may_have_acted,
+    rewritten,
 };
-use crate::history::{ProcessEventKind, Request};
+use crate::history::Request;
 use crate::run::{Class, Op, Run};
-use crate::run::{RECENT, Selection, first_and_last};
+use crate::run::{Selection, first_and_last};
 use crate::state::accounts::Accounts;
 
 /// How many deletes are kept at whose revision the store was compacted, and how many at which it still may be.
@@ -22,14 +22,12 @@ pub(super) enum Carried {
     /// Only what every segment passes on: effects, exits, and the starts of steps, but not their ends.
     Common,
     RejectedReads,
-    AbandonedReads,
     NegativeGrants,
     NegativeWatches,
     SpaceRejections,
     CorruptRejections,
     CompactedDeletes,
     CompactedRewrites,
-    InterruptedCompactions,
 }
 
 pub(crate) fn select_preconditions<'a>(run: &Run<'a>, selection: &mut Selection<'a>) {
@@ -41,7 +39,6 @@ pub(crate) fn select_preconditions<'a>(run: &Run<'a>, selection: &mut Selection<
                 let accounts = Accounts::of(run);
                 selection.keep_examples(|op| has_rejected_read(&accounts, op));
             }
-            Carried::AbandonedReads => selection.keep_examples(is_abandoned_read_txn),
             Carried::NegativeGrants => selection.keep_examples(is_negative_grant),
             Carried::NegativeWatches => selection.keep_examples(is_negative_watch),
             Carried::SpaceRejections => {
@@ -56,7 +53,6 @@ pub(crate) fn select_preconditions<'a>(run: &Run<'a>, selection: &mut Selection<
             Carried::CompactedRewrites => {
                 select_compacted(run, selection, |op| !rewritten(op).is_empty())
             }
-            Carried::InterruptedCompactions => select_interrupted_compactions(run, selection),
         }
     }
 }
@@ -75,23 +71,4 @@ fn select_compacted(run: &Run<'_>, selection: &mut Selection<'_>, test: fn(&Op<'
     // The harness compacts at the revision of the previous boundary.
     let start = run.earlier.end.map(|end| end.revision);
     selection.keep_last(1, |op| op.revision() == start && test(op));
-}
-
-fn select_interrupted_compactions<'a>(run: &Run<'a>, selection: &mut Selection<'a>) {
-    let is_compaction = |op: &&Op<'_>| matches!(op.request, Request::Compact { .. });
-    let compactions = Vec::from_iter(run.all_ops().filter(is_compaction));
-    for within in [SECOND_NS, 10 * SECOND_NS] {
-        let exits = run
-            .all_processes()
-            .filter(|event| event.event != ProcessEventKind::Started);
-        let pairs = exits.filter_map(|exit| {
-            let compaction = compaction_before(compactions.iter().copied(), exit.at, within)?;
-            let member = selection.remembers(&exit.member).then_some(&exit.member);
-            Some((member, (exit, compaction.id)))
-        });
-        for (exit, compaction) in first_and_last(pairs, RECENT) {
-            selection.keep_exit(exit);
-            selection.keep([compaction]);
-        }
-    }
 }

@@ -1,11 +1,10 @@
-//! Preconditions about the revision at which a compaction ran, and about members that stopped during one.
+//! Preconditions about the revision at which a compaction ran.
 
 use std::collections::BTreeSet;
 use std::ops::RangeBounds as _;
 
-use super::{SECOND_NS, Trigger, kills, may_have_acted};
-use crate::history::words::moment;
-use crate::history::{ProcessEventKind, Request};
+use super::{Trigger, may_have_acted};
+use crate::history::Request;
 use crate::model::bounds;
 use crate::run::{self, Class, Op, OperationId, Run, Write};
 use crate::verdict::Finding;
@@ -56,66 +55,6 @@ pub(super) fn compacted_rewrite(run: &Run<'_>, finding: &Finding, since: u64) ->
                 op.id
             ),
         })
-    })
-}
-
-/// The first compaction that was sent at most `within` before `at`.
-pub(super) fn compaction_before<'r, 'a>(
-    mut ops: impl Iterator<Item = &'r Op<'a>>,
-    at: u64,
-    within: u64,
-) -> Option<&'r Op<'a>> {
-    ops.find(|op| {
-        matches!(op.request, Request::Compact { .. })
-            && (op.call..=op.call.saturating_add(within)).contains(&at)
-    })
-}
-
-pub(super) fn killed_in_compaction(
-    run: &Run<'_>,
-    finding: &Finding,
-    since: u64,
-) -> Option<Trigger> {
-    let mut kills = kills(run, finding).filter(|(_, at)| *at >= since);
-    kills.find_map(|(member, at)| {
-        let compaction = compaction_before(run.all_ops(), at, SECOND_NS)?;
-        let text = format!(
-            "{member} was killed at {}, right after a compaction ({})",
-            moment(at),
-            compaction.id
-        );
-        Some(Trigger { at, text })
-    })
-}
-
-/// A member that has lost revisions uses them again, but applies no write that was rejected.
-pub(super) fn killed_compacting_delete(
-    run: &Run<'_>,
-    finding: &Finding,
-    since: u64,
-) -> Option<Trigger> {
-    let is_rejected_write =
-        |op: &Op<'_>| op.request.writes() && op.response().is_none() && op.class != Class::Unknown;
-    if super::cited(run, finding).any(is_rejected_write) {
-        return None;
-    }
-    killed_in_compaction(run, finding, since)
-}
-
-/// Finds a compaction that was interrupted on any member, faulty or not: one member's wrong hash raises an alarm that
-/// stops all of them.
-pub(super) fn interrupted_compaction(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trigger> {
-    let mut stops = run.all_processes().filter(|event| {
-        event.planned && event.event != ProcessEventKind::Started && event.at >= since
-    });
-    stops.find_map(|stop| {
-        let compaction = compaction_before(run.all_ops(), stop.at, 10 * SECOND_NS)?;
-        let (member, at, id) = (&stop.member, stop.at, compaction.id);
-        let text = format!(
-            "{member} was stopped at {}, soon after a compaction ({id})",
-            moment(at)
-        );
-        Some(Trigger { at, text })
     })
 }
 

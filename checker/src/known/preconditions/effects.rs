@@ -6,18 +6,14 @@
 use std::collections::HashMap;
 use std::mem::discriminant;
 
-use api::errors;
-
-use super::emptied::first_emptying;
-use super::responses::many_watches_opened;
 use super::{Trigger, is_concerned, is_faulty, may_have_acted};
 use crate::history::words::moment;
 use crate::history::{
-    AccountsRequest, ClusterRequest, Effect, EffectKind, FaultAction, MaintenanceRequest,
-    ObservationRecord, ProcessEvent, ProcessEventKind, Request,
+    ClusterRequest, Effect, EffectKind, FaultAction, MaintenanceRequest, ObservationRecord,
+    ProcessEvent, ProcessEventKind, Request,
 };
 use crate::run::RecordedStep;
-use crate::run::{Class, Op, RECENT, Run, Selection, first_and_last, released};
+use crate::run::{Op, RECENT, Run, Selection, first_and_last, released};
 use crate::verdict::Finding;
 
 /// The effects of this segment and the remembered ones of earlier segments, in order of time.
@@ -40,9 +36,6 @@ pub(in crate::known) fn all<'r>(run: &'r Run<'_>) -> &'r [Effect] {
             .map(|member| (member.id, member.name.as_str()))
             .collect();
         effects.extend(run.ops.iter().filter_map(|op| of_request(op, &names)));
-        let of = |op: &Op<'_>, kind| Effect::new(op.call, op.member, kind);
-        effects.extend(first_emptying(run).map(|op| of(op, EffectKind::Emptied)));
-        effects.extend(many_watches_opened(run).map(|op| of(op, EffectKind::OpenedManyWatches)));
         effects.extend(unread_files(run, &effects));
         effects.sort();
         effects.dedup();
@@ -115,40 +108,17 @@ fn of_fault(step: &RecordedStep<'_>) -> Vec<Effect> {
 
 /// A change of membership is an effect on the member that it names, and any other request on the member that received it.
 fn of_request(op: &Op<'_>, names: &HashMap<u64, &str>) -> Option<Effect> {
-    use ClusterRequest::{Promote, Remove, Update};
-    use MaintenanceRequest::{AlarmList, Defragment};
     let (member, kind) = match op.request {
-        _ if op.failed_with(errors::is_no_space) => (op.member, EffectKind::RejectedForSpace),
-        Request::Cluster(Update { id, .. }) if op.class != Class::Ok => {
-            // A member that has never started has no name.
-            let member = names.get(id).copied().unwrap_or(op.member);
-            (member, EffectKind::RejectedUpdate)
-        }
-        _ if op.class == Class::Refused && op.is_rejected_at_apply() => {
-            (op.member, EffectKind::DeniedWrite)
-        }
         _ if !may_have_acted(op) => return None,
-        Request::Cluster(Promote { id }) => (*names.get(id)?, EffectKind::Promoted),
-        Request::Cluster(Remove { id }) => (*names.get(id)?, EffectKind::Removed),
-        Request::Maintenance(Defragment) => (op.member, EffectKind::Defragmented),
-        // Both are Raft entries that write nothing.
-        Request::Maintenance(AlarmList) | Request::Accounts(AccountsRequest::Status) => {
-            (op.member, EffectKind::ListedAlarms)
+        Request::Cluster(ClusterRequest::Remove { id }) => (*names.get(id)?, EffectKind::Removed),
+        Request::Maintenance(MaintenanceRequest::Defragment) => {
+            (op.member, EffectKind::Defragmented)
         }
         Request::Compact { .. } => (op.member, EffectKind::Compacted),
         Request::Auth(_) => (op.member, EffectKind::ChangedAccounts),
-        _ if is_large_write(op) => (op.member, EffectKind::LargeWrite),
         _ => return None,
     };
-    let is_read = matches!(op.request, Request::Range(_) | Request::Watch(_));
-    (!is_read).then(|| Effect::new(op.call, member, kind))
-}
-
-fn is_large_write(op: &Op<'_>) -> bool {
-    // A WAL record of 10 MiB has a little less data.
-    const BYTES_MIN: usize = (10 << 20) / 100 * 99;
-    let sizes = op.request.puts().map(|put| put.value.len_max());
-    sizes.fold(0, usize::saturating_add) >= BYTES_MIN
+    Some(Effect::new(op.call, member, kind))
 }
 
 /// The effects of one kind from `since` on.
@@ -188,13 +158,25 @@ single_effects! {
     faulty_disk: is_concerned GotDiskFault "got a disk fault";
     flipped_bit: is_faulty StartedWithFlippedBit "started with a flipped bit in its WAL";
     forced_new_cluster: is_faulty ForcedNewCluster "started with --force-new-cluster";
-    large_write: is_anyone LargeWrite "was sent a write of 10 MiB";
-    once_empty: is_anyone Emptied "was left without permanent keys";
     partitioned: is_concerned Partitioned "was partitioned";
-    rejected_update: is_anyone RejectedUpdate "took part in a rejected update of an address";
     removed: is_faulty Removed "was removed";
+    repeated_read_index: is_anyone RetriedReadIndex "retried a ReadIndex request";
     restored: is_anyone Restored "was restored from a backup";
     triggered_fault: is_concerned TriggeredFault "triggered a fault";
+}
+
+/// The request makes every member reopen its WAL. The purge is known from the log, whose times are less exact.
+pub(super) fn purged_in_downgrade(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    use MaintenanceRequest::{DowngradeCancel, DowngradeEnable};
+    run.all_ops().find(|op| {
+        matches!(
+            op.request,
+            Request::Maintenance(DowngradeEnable { .. } | DowngradeCancel)
+        ) && finding.at.is_none_or(|at| op.call <= at)
+    })?;
+    let mut purges = of_kind(run, EffectKind::PurgedWal, since);
+    let purge = purges.find(|purge| is_faulty(finding, &purge.member))?;
+    Some(describe(purge, "purged a WAL file in a downgrade"))
 }
 
 fn is_anyone(_: &Finding, _: &str) -> bool {

@@ -1,9 +1,8 @@
 //! The precondition of races between a lease's renewal and its expiry.
 
-use super::stalls::stalls;
 use super::{Trigger, cited};
 use crate::history::words::moment;
-use crate::history::{Request, Response};
+use crate::history::{FaultAction, Request, Response};
 use crate::run::{Class, Op, Run};
 use crate::state::leases::{KeptLeases, SECOND, granted_seconds};
 use crate::verdict::Finding;
@@ -56,7 +55,7 @@ pub(super) fn renewed_at_deadline(run: &Run<'_>, finding: &Finding, _: u64) -> O
 /// can hold it.
 fn is_in_flight(run: &Run<'_>, renewal: &Op<'_>, deadline: u64) -> bool {
     let is_stalled = |member| {
-        let spans = stalls(run, member, u64::MAX);
+        let spans = stalls(run, member);
         let nearby = deadline..=deadline.saturating_add(SECOND);
         spans
             .iter()
@@ -75,4 +74,26 @@ fn refreshed_lease(op: &Op<'_>) -> Option<i64> {
         }
         _ => None,
     }
+}
+
+/// The start and the end of each fault that can have stalled a member.
+fn stalls(run: &Run<'_>, member: &str) -> Vec<(u64, u64)> {
+    let holds = run.all_holds().filter(|held| held.member == member);
+    let mut spans: Vec<_> = holds.map(|held| (held.at, held.until)).collect();
+    let own_steps = || run.all_steps().filter(|step| step.has_target(member));
+    for step in own_steps() {
+        let start = step.first_at();
+        let end_action = match step.kind() {
+            Some(FaultAction::Pause) => "resume",
+            Some(FaultAction::Hit) if !run.about.undelaying.contains(&step.index) => {
+                spans.push((start, start));
+                continue;
+            }
+            _ if step.action == "disk_fault" => "disk_heal",
+            _ => continue,
+        };
+        let end = own_steps().find(|end| end.action == end_action && end.first_at() >= start);
+        spans.push((start, end.map_or(u64::MAX, |end| end.last_at())));
+    }
+    spans
 }

@@ -1,7 +1,5 @@
 //! Preconditions about the watch that a finding cites.
 
-use api::errors;
-
 use super::{Trigger, is_written_after};
 use crate::checks::CarriedWatches;
 use crate::history::Event;
@@ -40,45 +38,7 @@ pub(super) fn last_events(run: &Run<'_>, finding: &Finding, since: u64) -> Optio
     })
 }
 
-pub(super) fn canceled_as_compacted(
-    run: &Run<'_>,
-    finding: &Finding,
-    since: u64,
-) -> Option<Trigger> {
-    if finding.facts.missing.is_some() {
-        return None;
-    }
-    let watch = cited_watch(run, finding)?;
-    let mut messages = watch.messages.iter();
-    messages
-        .find(|message| message.response.compact_revision > 0 && Some(message.at) == finding.at)?;
-    Some(Trigger {
-        at: watch.op.call.max(since),
-        text: format!("the start of the watch ({})", watch.op.id),
-    })
-}
-
-pub(super) fn denied_on_stream(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
-    let stream_of = |watch: &Watch<'_>| watch.request.stream.unwrap_or(watch.op.id.number());
-    let watch = cited_watch(run, finding)?;
-    let created = watch.messages.first()?;
-    let mut neighbours = run
-        .watches
-        .iter()
-        .filter(|other| other.op.id != watch.op.id && stream_of(other) == stream_of(watch));
-    neighbours.find_map(|other| {
-        let denial = other.messages.first()?;
-        let is_trigger = denial.at >= since.max(created.at)
-            && denial.response.watch_id == created.response.watch_id
-            && errors::messages::is_permission_denied(&denial.response.cancel_reason);
-        is_trigger.then(|| Trigger {
-            at: denial.at,
-            text: format!("a watch on the same stream was denied ({})", other.op.id),
-        })
-    })
-}
-
-pub(super) fn cited_watch<'r, 'a>(run: &'r Run<'a>, finding: &Finding) -> Option<&'r Watch<'a>> {
+fn cited_watch<'r, 'a>(run: &'r Run<'a>, finding: &Finding) -> Option<&'r Watch<'a>> {
     run.watches.iter().find(|watch| {
         let mut cited = finding.operations.iter();
         cited.any(|id| watch.op.id == OperationId::History(*id))

@@ -36,7 +36,7 @@ fn bug(guarantee: Guarantee, after: &[&str]) -> KnownBug {
         }],
         here: Frequency::Unknown,
         marks: Vec::new(),
-        loses_max: None,
+        own_build: None,
     }
 }
 

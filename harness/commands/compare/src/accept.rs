@@ -7,12 +7,13 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use runner::system::usage::usage;
+use scenarios::bugs::ACCEPTED_BUG;
 use serde::Deserialize;
 use toml::Spanned;
 
-/// The valid prefixes of accepted IDs: one for each kind of difference, and one for changed functions that runs need
-/// not execute.
-const PREFIXES: [&str; 10] = [
+/// The valid prefixes of accepted IDs: one for each kind of difference, one for changed functions that runs need
+/// not execute, and one for known bugs, which the known-bug list reads.
+const PREFIXES: [&str; 11] = [
     "violation:",
     "response:",
     "endpoint:",
@@ -23,6 +24,7 @@ const PREFIXES: [&str; 10] = [
     "behaviour:",
     "process:",
     "unreached:",
+    ACCEPTED_BUG,
 ];
 
 #[derive(Debug, Default, Deserialize)]
@@ -102,7 +104,11 @@ impl AcceptedDifferences {
         let entries = self.accept.iter().map(Spanned::get_ref);
         let unused = entries.filter(|entry| !entry.has_matched.load(Ordering::Relaxed));
         let patterns = unused.map(|entry| entry.difference.as_str());
-        Vec::from_iter(patterns.filter(|pattern| !pattern.starts_with("unreached:")))
+        patterns
+            .filter(|pattern| {
+                !pattern.starts_with("unreached:") && !pattern.starts_with(ACCEPTED_BUG)
+            })
+            .collect()
     }
 }
 

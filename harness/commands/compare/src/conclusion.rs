@@ -7,6 +7,7 @@ use checker::verdict::{Exit, Guarantee};
 use reports::suite::Problem;
 use reports::suite::comparison::record::{Build, LedgerEntry, RecordedFailure, Resolution};
 use reports::suite::comparison::{ChangedFunctions, Comparison, Difference, Effect, Status};
+use scenarios::bugs::{self, ACCEPTED_BUG};
 
 use crate::id::MISSED_STEP;
 use crate::{AcceptedDifferences, Options};
@@ -61,6 +62,9 @@ fn unresolved_problem(comparison: &Comparison, unresolved: &BTreeSet<String>) ->
     let mut ids = unresolved.clone();
     ids.extend(open().map(|entry| entry.failure.id.clone()));
     // No retest can confirm these, so more time would not help.
+    let resembled = open()
+        .filter(|entry| entry.failure.has_listed_cause)
+        .find_map(|entry| bugs::find_by_name(entry.failure.violation.as_ref()?.known.first()?));
     let unconfirmable = comparison.differences.iter().find(|found| {
         (found.new_only || found.id.starts_with(MISSED_STEP))
             && open().any(|entry| entry.failure.id == found.id)
@@ -75,8 +79,15 @@ fn unresolved_problem(comparison: &Comparison, unresolved: &BTreeSet<String>) ->
         let message = "Base fails the same plan in another way, so its runs cannot show whether it has this too. Read the report";
         ("rare violation", message.to_owned())
     } else if open().any(|entry| entry.failure.violation.is_some()) {
-        let message = "There were too few runs to prove that base lacks this. Pass a longer --for";
-        ("rare violation", message.to_owned())
+        let mut message =
+            "There were too few runs to prove that base lacks this. Pass a longer --for".to_owned();
+        if let Some(bug) = resembled {
+            message += &format!(
+                ", or accept \"{ACCEPTED_BUG}{}\" in the --known file",
+                bug.id
+            );
+        }
+        ("rare violation", message)
     } else if !ids.is_empty() {
         let message = format!(
             "There were too few retests to decide on {}. Pass a longer --for",

@@ -20,7 +20,7 @@ use reports::suite::comparison::{DifferenceKind, Effect};
 pub(crate) const FALSE_ALARM_RATE: f64 = 0.01;
 
 /// The number of retests that an open failure gets however late it occurs. As many passes clear a single timeout.
-pub(crate) const RECHECKS: u32 = 2;
+pub(crate) const RECHECKS: u32 = runner::campaign::resolution::RECHECKS as u32;
 
 /// Whether one pair of runs matches a suspected difference, contradicts it, or does neither.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,18 +8,19 @@ use checker::verdict::Guarantee;
 use failpoints::disk::Metadata;
 use hunter::sequence::Sequence;
 use hunter::transcript::Transcript;
+use runner::campaign::resolution::WITHOUT_DELAYS;
 use runner::campaign::{PreparedRun, runtime};
 use runner::crash::{Focus, KeptResult, with_focus};
 use runner::run::progress::Progress;
 use runner::run::{Interrupted, restart_kept};
 use runner::system::console::causes;
-use scenarios::Scenario;
+use scenarios::{Scenario, bugs};
 
 use crate::builds::{Builds, left_out_shrink};
 use crate::observation::Observation;
 use crate::origin::Origin;
 use crate::suspect::Suspect;
-use crate::trial::{Trial, Workload};
+use crate::trial::{REQUESTS, Trial, Workload};
 
 /// The most crash states of an optional trial. The rarest kinds come first, so another workload gains more than further states.
 const OPTIONAL_STATES_MAX: u32 = 120;
@@ -92,6 +93,9 @@ impl Trial {
                     let states = &mut run.plan.cluster.crash_states;
                     *states = OPTIONAL_STATES_MAX.min(*states);
                 }
+                if self.omits_delays {
+                    run.plan.omit_delays(WITHOUT_DELAYS);
+                }
                 if self.outlasts_crashes {
                     run.plan.tests.push(Guarantee::Live);
                 }
@@ -140,7 +144,13 @@ impl Trial {
     ) -> anyhow::Result<Observation> {
         let runner = builds.request_runner(build, sequence)?;
         let transcript = Transcript::record(&runner, sequence, self.seed)?;
-        Observation::of_transcript(transcript)
+        let mut observation = Observation::of_transcript(transcript)?;
+        let pin = &builds.subjects[build].pin;
+        for signal in observation.signals.values_mut() {
+            let bug = signal.known_bug.as_deref().and_then(bugs::find_by_name);
+            signal.only_resembles = bug.is_some_and(|bug| bug.may_hide_regression(pin, REQUESTS));
+        }
+        Ok(observation)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Decides which failures of the new build rule out a pass.
 //!
 //! Every run is recorded before the scheduler sees it. Whatever went wrong on the new build is an *entry*, which is open
-//! unless it is accepted, the base build had it on the same plan, or [it is only a warning](PlanRuns::is_cleared).
+//! unless it is accepted, or its [evidence](PlanRuns::evidence) passes the rule that suites use too.
 //! [`entries`] is a pure function of the runs, and ignores their order. So the scheduler can waste time or run out of
 //! it, but it cannot lose a failure.
 //!
@@ -24,7 +24,8 @@ use reports::suite::comparison::record::{
     Build, LedgerEntry, RecordedFailure, Resolution, RunEnd, RunPurpose, RunRecord,
 };
 
-use crate::evidence::RECHECKS;
+use runner::campaign::resolution::{self, Evidence, Rates, Rerun, Suspicion};
+
 use crate::id::needs_same_cause;
 
 #[derive(Debug, Default)]
@@ -59,13 +60,38 @@ impl Ledger {
         self.entries.get(&plan).map_or(&[], Vec::as_slice)
     }
 
+    /// The number of the new build's runs of a plan.
     pub(crate) fn count_runs(&self, plan: u64) -> usize {
-        self.runs.get(&plan).map_or(0, Vec::len)
+        self.runs_of(plan).of(Build::New).count()
+    }
+
+    fn runs_of(&self, plan: u64) -> PlanRuns<'_> {
+        PlanRuns(self.runs.get(&plan).map_or(&[], Vec::as_slice))
+    }
+
+    /// The evidence for each open failure of a plan that only resembles a known bug.
+    pub(crate) fn open_resemblances(&self, plan: u64) -> Vec<Evidence> {
+        let runs = self.runs_of(plan);
+        let own = runs.own_failures();
+        self.entries_of(plan)
+            .iter()
+            .filter(|entry| entry.resolution == Resolution::Open)
+            .map(|entry| runs.evidence(&entry.failure, &own, &self.of_base))
+            .filter(|evidence| evidence.suspicion == Suspicion::Resemblance)
+            .collect()
+    }
+
+    /// Whether all that keeps a resemblance open is that its plan has not run without delays.
+    pub(crate) fn awaits_run_without_delays(&self, plan: u64) -> bool {
+        self.open_resemblances(plan).iter().any(|evidence| {
+            let mut wanted = evidence.next_runs().into_iter();
+            !evidence.has_recurred() && wanted.all(|run| run.omits_delays)
+        })
     }
 
     /// The violations on a plan that a rerun should ignore: those of the base build, and the accepted ones.
     pub(crate) fn background(&self, plan: u64) -> Vec<Failure> {
-        let runs = PlanRuns(self.runs.get(&plan).map_or(&[], Vec::as_slice));
+        let runs = self.runs_of(plan);
         let accepted = runs
             .failures(Build::New)
             .filter(|failure| failure.is_accepted);
@@ -92,20 +118,21 @@ impl Ledger {
 fn entries(runs: &[RunRecord], of_base: &BTreeSet<RecordedFailure>) -> Vec<LedgerEntry> {
     let plan = PlanRuns(runs);
     let failures: BTreeSet<_> = plan.failures(Build::New).collect();
-    let mut own = failures.clone();
-    own.retain(|failure| !failure.is_accepted && !plan.is_shared(failure));
+    let own = plan.own_failures();
     let entries = failures.into_iter().map(|failure| LedgerEntry {
         plan: runs[0].plan,
         scenario: runs[0].scenario.clone(),
         failure: failure.clone(),
         resolution: if failure.is_accepted {
             Resolution::Accepted
-        } else if !own.contains(failure) {
-            Resolution::Shared
-        } else if plan.is_cleared(failure, &own, of_base) {
-            Resolution::Cleared
         } else {
-            Resolution::Open
+            use resolution::Resolution::{DidNotRecur, KnownBug, Open, Shared, Worse};
+            match plan.evidence(failure, &own, of_base).resolve() {
+                Shared => Resolution::Shared,
+                KnownBug | DidNotRecur => Resolution::Cleared,
+                // Only the retests' sequential test bounds the false alarms of a whole comparison.
+                Open | Worse => Resolution::Open,
+            }
         },
     });
     entries.collect()
@@ -151,36 +178,69 @@ impl<'a> PlanRuns<'a> {
             .any(|run| has(run, failure))
     }
 
-    /// Whether a failure is a known bug of the base build, or a single one that is a timeout or that the base build had on
-    /// another plan.
-    ///
-    /// `own` are the failures that only the new build had. A run with any of them is not a pass, so that two failures that
-    /// take turns do not clear each other.
-    fn is_cleared(
+    /// The failures that only the new build had, and that are not accepted.
+    fn own_failures(self) -> BTreeSet<&'a RecordedFailure> {
+        let mut own: BTreeSet<_> = self.failures(Build::New).collect();
+        own.retain(|failure| !failure.is_accepted && !self.is_shared(failure));
+        own
+    }
+
+    /// What the plan's runs say about a failure. A run with an unlisted one of the [`own`](Self::own_failures) failures is not a
+    /// pass, so that two failures that take turns do not clear each other.
+    fn evidence(
         self,
         failure: &RecordedFailure,
         own: &BTreeSet<&RecordedFailure>,
         of_base: &BTreeSet<RecordedFailure>,
-    ) -> bool {
-        if failure.has_listed_cause {
-            return true;
-        }
-        let mut passes = 0;
-        let mut occurrences = 0;
-        for run in self.relevant(Build::New, failure) {
-            if has(run, failure) {
-                occurrences += 1;
-            } else if could_have(run, failure)
-                && run
-                    .failures
-                    .iter()
-                    .all(|other| other.has_listed_cause || !own.contains(other))
-            {
-                passes += 1;
+    ) -> Evidence {
+        let is_of_base = of_base.iter().any(|other| is_same(failure, other));
+        let suspicion = if failure.has_listed_cause && failure.only_resembles {
+            Suspicion::Resemblance
+        } else if failure.has_listed_cause {
+            Suspicion::KnownBug
+        } else if failure.is_timed || is_of_base {
+            Suspicion::Chance
+        } else {
+            Suspicion::Unexplained
+        };
+        let first = self
+            .relevant(Build::New, failure)
+            .position(|run| has(run, failure));
+        // Crash states are the same with and without delays.
+        let has_delays = as_window(failure).is_none()
+            && self
+                .of(Build::New)
+                .any(|run| run.has_delays && !run.is_variant);
+        let mut evidence = Evidence {
+            suspicion,
+            as_planned: Rates::default(),
+            without_delays: has_delays.then(Rates::default),
+            fails_alike: self.is_shared(failure),
+            fails_elsewhere: is_of_base && suspicion == Suspicion::Resemblance,
+        };
+        for build in [Build::New, Build::Base] {
+            for (index, run) in self.relevant(build, failure).enumerate() {
+                let is_of_reference = build == Build::Base;
+                let mut failures = run.failures.iter();
+                let has_passed = could_have(run, failure)
+                    && (is_of_reference
+                        || failures.all(|other| other.has_listed_cause || !own.contains(other)));
+                // Each run samples other crash states, so their rates say nothing.
+                let is_ignored = if is_of_reference {
+                    as_window(failure).is_some()
+                } else {
+                    Some(index) == first
+                };
+                if !is_ignored && (has_passed || has(run, failure)) {
+                    let rerun = Rerun {
+                        is_of_reference,
+                        omits_delays: run.omits_delays,
+                    };
+                    evidence.add(rerun, has(run, failure));
+                }
             }
         }
-        let may_be_chance = failure.is_timed || of_base.iter().any(|other| is_same(failure, other));
-        may_be_chance && occurrences == 1 && passes >= RECHECKS
+        evidence
     }
 }
 
@@ -224,21 +284,23 @@ mod tests {
 
     use super::*;
 
-    /// Parses a run. Its letters are the build (`n`, `b`), its failures (`V` a violation, `L` one with a listed cause, `S`
-    /// and `T` timeouts), and `v` for a variant, `o` for another plan, `k` for a kept state, `u` for unchecked and `x` for stopped.
+    /// Parses a run. Its letters are the build (`n`, `b`), its failures (`V` a violation, `L` a known bug, `R` a resemblance, `S`
+    /// and `T` timeouts), `d` for delays and `w` for a run without them, and `v` for a variant, `o` for another plan, `k` for a kept state, `u` for unchecked and `x` for stopped.
     fn run(letters: &str) -> RunRecord {
         let failure = |letter: char| RecordedFailure {
             id: letter.into(),
-            violation: "VL".contains(letter).then(|| Failure {
+            violation: "VLR".contains(letter).then(|| Failure {
                 guarantee: Some(Guarantee::Durable),
-                known: (letter == 'L')
+                known: "LR"
+                    .contains(letter)
                     .then(|| "listed".into())
                     .into_iter()
                     .collect(),
                 ..Failure::default()
             }),
             is_timed: "ST".contains(letter),
-            has_listed_cause: letter == 'L',
+            has_listed_cause: "LR".contains(letter),
+            only_resembles: letter == 'R',
             is_accepted: false,
         };
         RunRecord {
@@ -251,6 +313,8 @@ mod tests {
             seed: String::new(),
             plan: letters.contains('o').into(),
             is_variant: letters.contains('v'),
+            has_delays: letters.contains(['d', 'w']),
+            omits_delays: letters.contains('w'),
             aimed_at: None,
             pair: 0,
             purpose: if letters.contains('k') {
@@ -292,6 +356,18 @@ mod tests {
             ("nL bL", Shared),
             ("nL", Cleared),
             ("nL nL b b", Cleared),
+            ("nR", Open),
+            ("nR bR", Shared),
+            ("nR n n n", Open),
+            ("nR n n n n", Cleared),
+            ("nR nR n n n n b b", Open),
+            ("nR nR n n n b b b b boR", Shared),
+            ("nR nR boR", Open),
+            ("nR nR nR nR nR b b b b boR", Open),
+            ("nRd nd nd nd nd", Open),
+            ("nRd nd nd nd nd nw nw", Cleared),
+            ("nRd nd nd nd nd nw nRw", Open),
+            ("nR nR nR nR nR bR b b b b", Open),
             ("nS n", Open),
             ("nS n n", Cleared),
             ("nS nS n n n n n n", Open),

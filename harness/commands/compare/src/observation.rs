@@ -50,8 +50,8 @@ pub(crate) struct Signal {
     pub(crate) measurement: Option<Measurement>,
     /// For a violation, the known bug that explains it, if any.
     pub(crate) known_bug: Option<String>,
-    /// Whether the run has the signature of that bug. Otherwise the bug is merely likely in its scenario.
-    pub(crate) matches_signature: bool,
+    /// See [`Known::only_resembles`](checker::verdict::Known::only_resembles).
+    pub(crate) only_resembles: bool,
     /// Whether a run, step or check ended without a definite result, as a busy machine can cause.
     pub(crate) is_timeout: bool,
     /// Empty unless this is a violation or a failure.
@@ -65,7 +65,7 @@ impl Signal {
             text: format!("{text:.600}"),
             measurement: None,
             known_bug: None,
-            matches_signature: false,
+            only_resembles: false,
             is_timeout: false,
             origin: Origin::default(),
         }
@@ -347,7 +347,10 @@ impl Observation {
             }
             let signal = Signal {
                 known_bug: failure.known.first().cloned(),
-                matches_signature: finding.issue.is_some(),
+                only_resembles: judgement
+                    .known
+                    .iter()
+                    .any(|known| known.only_resembles && failure.known.contains(&known.issue)),
                 origin,
                 ..Signal::event(&finding.title)
             };
@@ -362,7 +365,6 @@ impl Observation {
 
     pub(crate) fn add_violation(&mut self, symptom: &Symptom, title: &str, known: Option<String>) {
         let signal = Signal {
-            matches_signature: known.is_some(),
             known_bug: known,
             ..Signal::event(title)
         };

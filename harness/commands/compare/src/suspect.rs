@@ -21,7 +21,7 @@ use crate::noise::Noise;
 use crate::observation::{Observation, RunStatus, Signal};
 
 /// The maximum number of pairs of runs that retest a suspected difference.
-const PAIRS_MAX: u32 = 40;
+pub(crate) const PAIRS_MAX: u32 = 40;
 /// A suspected violation is dismissed unless it repeats within this many retests. Other differences must repeat in half
 /// of their retests.
 const VIOLATION_PATIENCE: u32 = 4;
@@ -167,7 +167,7 @@ pub(crate) fn stops_before(run: &Observation, other: &Observation, suspect: &Sus
 
 /// Whether the `other` violation has the evidence of a known bug that does not explain the violation with this ID.
 fn has_other_cause(id: &DifferenceId, signal: &Signal, other: &Signal) -> bool {
-    other.matches_signature
+    other.known_bug.is_some()
         && other.known_bug != signal.known_bug
         && id.violation().is_some_and(needs_same_cause)
 }

@@ -81,6 +81,8 @@ pub(crate) struct Trial {
     pub(crate) is_derived: bool,
     /// Whether it has changed more than the steps that follow a window.
     pub(crate) is_variant: bool,
+    /// Whether it repeats a plan without its delays.
+    pub(crate) omits_delays: bool,
     /// The number under which the ledger has the runs of this trial, and of those derived from it. Set when it starts.
     pub(crate) plan: u64,
     /// The plan of the workload's scenario, before it is adapted to a build.
@@ -105,6 +107,7 @@ impl Trial {
             outlasts_crashes: false,
             is_derived: false,
             is_variant: false,
+            omits_delays: false,
             plan: 0,
             outline: OnceLock::new(),
             prepared: OnceLock::new(),
@@ -130,6 +133,28 @@ impl Trial {
         trial.is_derived = true;
         trial.is_variant = true;
         Some(Arc::new(trial))
+    }
+
+    /// The same trial without its delays.
+    pub(crate) fn without_delays(&self) -> Arc<Self> {
+        Arc::new(Self {
+            omits_delays: true,
+            ..self.clone()
+        })
+    }
+
+    /// The same plan for the base build, without the gates that only the new build has.
+    pub(crate) fn without_gates(&self) -> Arc<Self> {
+        Arc::new(Self {
+            gates: Vec::new(),
+            base_lacks: OnceLock::new(),
+            prepared: OnceLock::new(),
+            ..self.clone()
+        })
+    }
+
+    pub(crate) fn has_delays(&self) -> bool {
+        self.outline().is_some_and(Plan::has_delays)
     }
 
     /// The trial up to the step and the second that follow a violation. `None` if it ends there anyway.
@@ -169,7 +194,7 @@ impl Trial {
     }
 
     pub(crate) fn has_added_delays(&self) -> bool {
-        self.has_added_fault() && self.outline().is_some_and(Plan::has_delays)
+        self.has_added_fault() && self.has_delays()
     }
 
     fn outline(&self) -> Option<&Plan> {
@@ -228,7 +253,7 @@ impl Trial {
     pub(crate) fn is_search(&self) -> bool {
         self.has_added_fault()
             || self.has_crash_states()
-            || self.outline().is_some_and(Plan::has_delays)
+            || self.has_delays()
             || self
                 .workload
                 .scenario()

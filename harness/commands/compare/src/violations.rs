@@ -36,7 +36,8 @@ impl BaseViolations {
         }
     }
 
-    fn has_bug_of(&self, signal: &Signal) -> bool {
+    /// Whether a violation matches a known bug of the base build.
+    pub(crate) fn has_bug_of(&self, signal: &Signal) -> bool {
         signal
             .known_bug
             .as_ref()
@@ -46,10 +47,5 @@ impl BaseViolations {
     /// Whether the base build probably has this violation too.
     pub(crate) fn is_likely(&self, id: &DifferenceId, signal: &Signal) -> bool {
         self.has_bug_of(signal) || self.seen.iter().any(|own| id.is_repeated_by(own))
-    }
-
-    /// Whether a violation has the evidence of a known bug of the base build.
-    pub(crate) fn is_listed(&self, signal: &Signal) -> bool {
-        signal.matches_signature && self.has_bug_of(signal)
     }
 }

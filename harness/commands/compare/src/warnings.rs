@@ -161,6 +161,9 @@ impl<'a> FailedRuns<'a> {
         for Example { run, failure, text } in self.examples(ledger, Resolution::Cleared) {
             let scenario = &run.scenario;
             let sentence = match known_bug(failure) {
+                Some(bug) if failure.only_resembles => format!(
+                    "The new build failed {scenario} once in a way that resembles {bug}, and passed its retests."
+                ),
                 Some(bug) => {
                     format!("The new build had {bug} in {scenario}, a known bug of base's release.")
                 }

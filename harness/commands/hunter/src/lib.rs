@@ -26,6 +26,7 @@ mod page;
 pub(crate) mod places;
 mod playing;
 pub mod progress;
+mod resemblance;
 pub mod schedule;
 mod script;
 pub mod sequence;

@@ -15,6 +15,7 @@ use checker::history::read_text;
 use checker::known::Symptom;
 use client::calls::GrpcService;
 use runner::campaign;
+use runner::campaign::resolution::{self, Resolution};
 use runner::campaign::shard::Shard;
 use runner::campaign::upload::Uploader;
 use runner::campaign::{Jobs, random_seed};
@@ -24,6 +25,7 @@ use runner::system::console::{causes, errln};
 use runner::system::output;
 use runner::system::output::OutputKind;
 use runner::system::usage::usage;
+use scenarios::bugs;
 
 use crate::avoid::{RequestShape, ends_with_trigger, trigger};
 use crate::find::{HuntFinding, Reproducer};
@@ -645,6 +647,40 @@ impl<'a> Hunt<'a> {
         })?;
         self.progress.finds.remove(&finding.name);
         Ok(self.finds.remove(&finding.name)?)
+    }
+
+    /// Reruns the findings that match known bugs on the user's own builds. Those that prove to be regressions become new.
+    /// Returns a sentence for each that stays open.
+    pub fn resolve_resemblances(&mut self) -> anyhow::Result<Vec<String>> {
+        let mut open = Vec::new();
+        let entries: Vec<_> = self.own().cloned().collect();
+        for entry in entries {
+            let finding = &entry.finding;
+            let mut runners = self.runners.iter();
+            let runner = runners.find(|runner| runner.subject.pin.spec == finding.store);
+            let bug = finding.known.as_deref().and_then(bugs::find_by_name);
+            let (Some(runner), Some(bug)) = (runner, bug) else {
+                continue;
+            };
+            if !bug.may_hide_regression(&runner.subject.pin, "") {
+                continue;
+            }
+            match crate::resemblance::resolve(runner, &entry)? {
+                (Resolution::Worse, reason) => self.finds.update(&finding.name, |finding| {
+                    finding.known = None;
+                    finding.resemblance = Some(format!("resembles {bug}"));
+                    finding
+                        .explanation
+                        .push(format!("Treated as new, since {reason}."));
+                })?,
+                (Resolution::Open, reason) => open.push(format!(
+                    "A finding resembles {bug}, but {reason}. {}.",
+                    resolution::advise(&bug.name())
+                )),
+                _ => {}
+            }
+        }
+        Ok(open)
     }
 
     /// Deletes this hunt's findings that a known bug explains.

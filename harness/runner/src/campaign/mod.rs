@@ -7,6 +7,7 @@ pub mod journal;
 pub mod odds;
 mod parts;
 pub mod planting;
+pub mod resolution;
 #[doc(hidden)]
 pub mod running;
 pub mod selftest;
@@ -458,6 +459,9 @@ pub struct Outcome {
     /// The known bugs that the scenario should have reproduced on this store, but did not.
     #[serde(skip)]
     pub missing_bugs: Vec<&'static Bug>,
+    /// Those of `known` that the run [only resembles](checker::verdict::Known::only_resembles).
+    #[serde(skip)]
+    pub resembled: Vec<String>,
     /// Whether the judge found the run complete, and explained by known bugs.
     #[serde(skip)]
     pub is_explained: bool,
@@ -493,7 +497,11 @@ impl Outcome {
             guarantee: judgement.guarantee,
             broken: judgement.broken().collect(),
             exit: judgement.exit,
-            known: known.map(|known| known.issue.clone()).collect(),
+            known: known.clone().map(|known| known.issue.clone()).collect(),
+            resembled: known
+                .filter(|known| known.only_resembles)
+                .map(|known| known.issue.clone())
+                .collect(),
             new: judgement.new,
             shown: Shown::with_failed_step(judgement),
             is_explained: judgement.exit == Exit::Known.code(),
@@ -595,6 +603,8 @@ fn missing_bugs(plan: &Plan, judgement: &Judgement) -> Vec<&'static Bug> {
         // A planted bug is reported as a new violation.
         Some(_) if judgement.new > 0 => Vec::new(),
         Some(planted) => Vec::from_iter(bugs::find(&planted.issue)),
+        // The user's build may have the fix.
+        None if plan.tested_store().is_own_build() => Vec::new(),
         None => {
             let of_release = bugs::of(plan).into_iter().map(|(bug, _)| bug);
             Vec::from_iter(of_release.filter(|bug| bug.lists(&bug.scenarios, plan)))

@@ -31,6 +31,25 @@ impl HitCount {
         let shows = (self.shown + 1) as f64 / (self.runs + 2) as f64;
         (1.0 - shows).powf(held as f64)
     }
+
+    /// The probability that this side gets at least its share of the failures if `other` has the same rate, by Fisher's exact test.
+    pub fn chance_of_lead_over(self, other: Self) -> f64 {
+        let choose = |all: u64, some: u64| -> f64 {
+            let factor = |index: u64| all.saturating_sub(index) as f64 / (index + 1) as f64;
+            (0..some).map(factor).product()
+        };
+        let failures = self.shown + other.shown;
+        let as_uneven: f64 = (self.shown..=failures)
+            .map(|own| choose(self.runs, own) * choose(other.runs, failures - own))
+            .sum();
+        as_uneven / choose(self.runs + other.runs, failures)
+    }
+
+    /// Counts one more run.
+    pub fn add(&mut self, has_failed: bool) {
+        self.shown += u64::from(has_failed);
+        self.runs += 1;
+    }
 }
 
 impl fmt::Display for HitCount {

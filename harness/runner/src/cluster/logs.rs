@@ -8,9 +8,7 @@ use std::path::Path;
 use checker::checks::starts_stack;
 use checker::history::crash_report::{starts_interrupted_report, starts_report, untangle};
 use checker::history::data_race::{ends_race, join_races, race_message, starts_race};
-use checker::history::{
-    DefectSymptom, Effect, EffectKind, LogLine, PENDING_REVOCATIONS_MAX, is_panic_line,
-};
+use checker::history::{DefectSymptom, Effect, EffectKind, LogLine, is_panic_line};
 use install::failure_cause::{UsageText, failure_cause};
 
 use crate::log_lines::{Line, is_fatal, open_log, time as log_time, zone_of};
@@ -139,7 +137,6 @@ pub(super) fn fatal_lines(
         let mut zone = None;
         // When the process last loaded its state into memory; `None` once a defect of that state is recorded.
         let mut loaded_at = Some(segment.started);
-        let mut revocations = TimedOutRevocations::default();
         for line in untangle(join_races(lines)) {
             let then = log_time::of(&line).map(|stamp| {
                 let stamp = clock.correct(&line, stamp);
@@ -169,9 +166,6 @@ pub(super) fn fatal_lines(
                     _ => Some(before),
                 };
                 effects.extend(since.map(|since| Effect::new(since, member, kind)));
-            }
-            if revocations.is_completed_by(&line, before) {
-                effects.push(Effect::new(before, member, EffectKind::TimedOutRevocations));
             }
             // Every process reports a data race again, once for each pair of stacks.
             let is_repeated = starts_race(&line) && !races.insert(race_message(&line));
@@ -215,7 +209,7 @@ fn read_lines(log: impl Read) -> impl Iterator<Item = String> {
 }
 
 /// etcd's log messages, and the effects that they report.
-const EFFECTS: [(&str, EffectKind); 13] = [
+const EFFECTS: [(&str, EffectKind); 10] = [
     ("starting an etcd server", EffectKind::LogsSnapshots),
     ("receiving database snapshot", EffectKind::ReceivedSnapshot),
     (
@@ -223,11 +217,6 @@ const EFFECTS: [(&str, EffectKind); 13] = [
         EffectKind::SavedReceivedSnapshot,
     ),
     ("applied snapshot", EffectKind::AppliedSnapshot),
-    ("closed old backend file", EffectKind::ClosedOldDatabase),
-    (
-        "found orphaned .snap.db file; deleting",
-        EffectKind::DeletedReceivedSnapshot,
-    ),
     ("sending database snapshot", EffectKind::SendingSnapshot),
     ("sent database snapshot", EffectKind::StoppedSendingSnapshot),
     (
@@ -239,10 +228,6 @@ const EFFECTS: [(&str, EffectKind); 13] = [
         EffectKind::RetriedReadIndex,
     ),
     ("purged", EffectKind::PurgedWal),
-    (
-        "data-dir used by this member must be removed",
-        EffectKind::LoggedRemoval,
-    ),
     // `isRangeOpPermitted` logs this after the user was found in the database, but not in the cache.
     (
         "user doesn't exist",
@@ -255,32 +240,6 @@ const EFFECTS: [(&str, EffectKind); 13] = [
 
 pub(super) fn effect_messages() -> impl Iterator<Item = &'static str> {
     EFFECTS.into_iter().map(|(message, _)| message)
-}
-
-/// Counts the revocations that have timed out at about the same time.
-#[derive(Default)]
-struct TimedOutRevocations {
-    since: u64,
-    count: usize,
-}
-
-impl TimedOutRevocations {
-    const SPAN_NS: u64 = 2_000_000_000;
-
-    /// Whether this line makes them as many as etcd proposes at a time.
-    fn is_completed_by(&mut self, line: &str, at: u64) -> bool {
-        let failure = parse_with_message(line, "failed to revoke lease");
-        let error = failure.as_ref().and_then(Line::error);
-        if !error.is_some_and(|error| error.contains("request timed out")) {
-            return false;
-        }
-        if self.count == 0 || at.saturating_sub(self.since) > Self::SPAN_NS {
-            self.since = at;
-            self.count = 0;
-        }
-        self.count += 1;
-        self.count == PENDING_REVOCATIONS_MAX
-    }
 }
 
 fn effect_in(line: &str) -> Option<EffectKind> {
@@ -477,24 +436,6 @@ mod tests {
         ];
         let expected = expected.map(|(at, kind)| Effect::new(at * 1_000_000_000, "m1", kind));
         assert_eq!(effects, expected);
-    }
-
-    #[test]
-    fn only_sixteen_revocations_that_time_out_together_block_the_others() {
-        let count_effects = |error: &str, lines: u64, interval_ms: u64| {
-            let line =
-                format!(r#"{{"level":"warn","msg":"failed to revoke lease","error":"{error}"}}"#);
-            let mut revocations = TimedOutRevocations::default();
-            let times = (0..lines).map(|number| number * interval_ms * 1_000_000);
-            times
-                .filter(|at| revocations.is_completed_by(&line, *at))
-                .count()
-        };
-        let timeout = "etcdserver: request timed out";
-        assert_eq!(count_effects(timeout, 16, 0), 1);
-        assert_eq!(count_effects(timeout, 15, 0), 0);
-        assert_eq!(count_effects(timeout, 40, 500), 0);
-        assert_eq!(count_effects("lease not found", 16, 0), 0);
     }
 
     #[test]

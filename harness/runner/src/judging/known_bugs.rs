@@ -17,20 +17,14 @@ pub(super) fn of_plan(plan: &Plan) -> Vec<KnownBug> {
         let bug = bugs::find(&planted.issue)?;
         Some((bug, PLANTED.to_owned(), bug.scenarios_with(&planted.by)))
     });
+    let tested = plan.tested_store();
     of_releases
         .chain(planted)
         .filter_map(|(bug, state, scenarios)| {
-            let here = if bug.lists(scenarios, plan) {
-                Frequency::Always
-            } else if bug.lists(&bug.sometimes, plan) {
-                Frequency::Sometimes
-            } else if !bug.is_recognisable() {
+            let here = bug.frequency_in(plan, scenarios);
+            if here == Frequency::Unknown && !bug.is_recognisable() {
                 return None;
-            } else {
-                Frequency::Unknown
-            };
-            // The limit describes etcd. The embedded store's imitation of a bug can lose more.
-            let loses_max = bug.loses_max.filter(|_| state != PLANTED);
+            }
             Some(KnownBug {
                 name: bug.name(),
                 title: bug.title.clone(),
@@ -39,7 +33,9 @@ pub(super) fn of_plan(plan: &Plan) -> Vec<KnownBug> {
                 shows: bug.signatures(),
                 here,
                 marks: bug.marks.clone(),
-                loses_max,
+                own_build: bug
+                    .may_hide_regression(tested, &plan.scenario)
+                    .then(|| tested.version.clone()),
             })
         })
         .collect()

@@ -148,12 +148,10 @@ async fn find_deciding_crash(cluster: &Cluster, plan: &Plan) -> Option<String> {
     {
         return None;
     }
-    let voters = cluster.voters().await;
     let exit = cluster.unplanned_exits().await.into_iter().find(|exit| {
-        let is_voter = voters.contains(&exit.event.member);
         exit.event.is_crash()
             && exit.event.causes.is_empty()
-            && !may_be_known(&exit.final_lines(LINES_MAX), is_voter, plan)
+            && !may_be_known(&exit.final_lines(LINES_MAX), plan)
     })?;
     // The other members often crash on the same entry.
     tokio::time::sleep(POLL_INTERVAL).await;
@@ -161,17 +159,17 @@ async fn find_deciding_crash(cluster: &Cluster, plan: &Plan) -> Option<String> {
 }
 
 /// Whether a known bug may explain the crash of a member with these last log lines.
-fn may_be_known(lines: &[String], is_voter: bool, plan: &Plan) -> bool {
+fn may_be_known(lines: &[String], plan: &Plan) -> bool {
     bugs::of(plan).into_iter().any(|(bug, _)| {
         let mut signatures = bug.shows.iter().chain(&bug.causes);
-        signatures.any(|signature| admits_crash(signature, lines, is_voter))
+        signatures.any(|signature| admits_crash(signature, lines))
             || bug.breaks.contains(&Guarantee::ProcessStaysUp)
                 && (bug.lists(&bug.scenarios, plan) || bug.lists(&bug.sometimes, plan))
     })
 }
 
-/// Only the checker knows a crash's preconditions, so they count as met, unless one is about another kind of member.
-fn admits_crash(signature: &Signature, lines: &[String], is_voter: bool) -> bool {
+/// Only the checker knows a crash's preconditions, so they count as met, unless one never is.
+fn admits_crash(signature: &Signature, lines: &[String]) -> bool {
     let has_kind = if signature.what.is_empty() {
         !signature.says.is_empty() || !signature.site.is_empty()
     } else {
@@ -182,11 +180,11 @@ fn admits_crash(signature: &Signature, lines: &[String], is_voter: bool) -> bool
             )
         })
     };
-    let needs_learner =
-        |name: &String| Precondition::from_name(name) == Some(Precondition::LearnerLeft);
+    let is_never_met =
+        |name: &String| Precondition::from_name(name) == Some(Precondition::UnknownCause);
     let has_message = |line: &String| fatal_message(line).contains(&signature.says);
     has_kind
-        && !(is_voter && signature.after.iter().any(needs_learner))
+        && !signature.after.iter().any(is_never_met)
         && signature.has_site(&crash_site(lines.iter().map(String::as_str)))
         && (signature.says.is_empty() || lines.iter().any(has_message))
 }
@@ -214,7 +212,7 @@ mod tests {
         ] {
             let signature = from_value(signature).unwrap();
             assert_eq!(
-                admits_crash(&signature, &panic(), true),
+                admits_crash(&signature, &panic()),
                 expected,
                 "{signature:?}"
             );
@@ -223,11 +221,11 @@ mod tests {
 
     /// Such a signature would keep every run on its releases from ending at a new crash.
     #[test]
-    fn no_built_in_signature_admits_every_crash_of_a_voter() {
+    fn no_built_in_signature_admits_every_crash() {
         for bug in bugs::record() {
             let mut signatures = bug.shows.iter().chain(&bug.causes);
             assert!(
-                !signatures.any(|signature| admits_crash(signature, &panic(), true)),
+                !signatures.any(|signature| admits_crash(signature, &panic())),
                 "{bug}"
             );
         }

@@ -295,7 +295,10 @@ fn add_hunt(
     };
     set_findings(suite, summary.new);
     let exit = summary.conclusion.exit();
-    if !matches!(exit, Exit::Holds | Exit::Violated) {
+    if !summary.open.is_empty() {
+        let describe = |text: &String| Problem::new(Exit::Inconclusive, "hunt", text);
+        suite.problems.extend(summary.open.iter().map(describe));
+    } else if !matches!(exit, Exit::Holds | Exit::Violated) {
         let message = format!(
             "The hunt tested nothing or stopped early, after {}",
             summary.covered

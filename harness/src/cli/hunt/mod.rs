@@ -154,6 +154,8 @@ pub(super) struct Summary {
     pub(super) conclusion: Conclusion,
     /// The findings that no known bug explains.
     pub(super) new: Vec<HuntFinding>,
+    /// A sentence for each finding of which reruns could not decide whether it is the known bug that it resembles.
+    pub(super) open: Vec<String>,
     /// A summary of the time spent and the requests and runs made.
     pub(super) covered: String,
 }
@@ -213,13 +215,21 @@ pub(super) fn hunt(
     });
     log.end();
 
+    let mut open = Vec::new();
+    if known != KnownFindings::Fail && result.is_ok() {
+        result = hunt.resolve_resemblances().map(|found| open = found);
+    }
+
     // Report the findings regardless of how the hunt ended.
     let finds = by_cause(hunt.own());
     if known == KnownFindings::Discard {
         result = result.and(hunt.discard_known());
     }
     hunt.upload_remaining();
-    let exit = allowing_known(exit_of(&finds), known != KnownFindings::Fail);
+    let mut exit = allowing_known(exit_of(&finds), known != KnownFindings::Fail);
+    if !open.is_empty() {
+        exit = exit.merge(Exit::Inconclusive);
+    }
     // A sweep can complete before the time is up.
     let is_complete = result.is_ok() && !hunt.has_given_up();
     if is_complete {
@@ -236,6 +246,9 @@ pub(super) fn hunt(
         options.stores.len(),
         known,
     );
+    for sentence in &open {
+        outln!("{}", reports::rows::labelled("Open", sentence));
+    }
     let earlier = hunt.earlier().count();
     if earlier > 0 {
         outln!("  Findings of earlier hunts that this one did not see: {earlier}");
@@ -270,6 +283,7 @@ pub(super) fn hunt(
     Ok(Summary {
         conclusion: conclusion.already_stated(),
         new: new.collect(),
+        open,
         covered,
     })
 }

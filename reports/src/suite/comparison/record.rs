@@ -13,6 +13,11 @@ pub struct RunRecord {
     pub plan: u64,
     /// Whether the plan was changed to make a violation more likely.
     pub is_variant: bool,
+    /// Whether the plan delays threads. If so, `omits_delays` says whether this run did without.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_delays: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub omits_delays: bool,
     /// The bad crash states at which the run was aimed. Such a run may omit the plan's later steps.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub aimed_at: Option<Failure>,
@@ -73,6 +78,9 @@ pub struct RecordedFailure {
     pub is_timed: bool,
     /// Whether the run matches the signature of a known bug of the base build.
     pub has_listed_cause: bool,
+    /// Whether that match does not suffice: see [`Known::only_resembles`](checker::verdict::Known::only_resembles).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub only_resembles: bool,
     pub is_accepted: bool,
 }
 
@@ -94,7 +102,7 @@ pub enum Resolution {
     /// The base build had it on this plan.
     Shared,
     Accepted,
-    /// It is only a warning: a known bug of the base build, or a single failure that may be chance.
+    /// It is only a warning: a known bug of the base build that is more than a resemblance, or a failure that did not recur.
     Cleared,
 }
 

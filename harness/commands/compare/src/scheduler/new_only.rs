@@ -1,13 +1,14 @@
 //! Judges the trials that only the new build can run, because the base lacks a function, failpoint, flag or gate.
 //!
 //! Nothing can show that the base is better or no better, so one violation that no known bug explains is a regression,
-//! as in a job without a base. Any other failure stays open in the ledger, unless it is a timeout that its rechecks do
-//! not repeat. So does a member that never serves with a flipped gate, since the gate may need another flag.
+//! as in a job without a base. Any other failure stays open in the ledger, unless it is a timeout or a resemblance that its
+//! rechecks do not repeat, or that the base has without the plan's gates. So does a member that never serves with a flipped gate, since the gate may need another flag.
 
 use std::sync::Arc;
 
 use reports::suite::comparison::record::Resolution;
 use reports::suite::comparison::{DifferenceKind, Status};
+use runner::campaign::resolution::{self, Evidence};
 
 use super::Scheduler;
 use crate::builds::NEW;
@@ -16,7 +17,7 @@ use crate::harm::is_fault_in_any_release;
 use crate::id::DifferenceId;
 use crate::investigation::Investigation;
 use crate::observation::{Observation, RunStatus, Signal};
-use crate::suspect::Suspect;
+use crate::suspect::{PAIRS_MAX, Suspect};
 use crate::trial::Trial;
 
 /// Gives an inconclusive run a failure if it has none, so that the ledger does not take it for a pass. The steps of a
@@ -53,7 +54,10 @@ impl Scheduler<'_> {
                 Status::Accepted
             } else if is_rechecked || !self.is_open(&trial, &suspect.id) {
                 continue;
-            } else if suspect.kind() == DifferenceKind::Violation && !may_lack_flag {
+            } else if suspect.kind() == DifferenceKind::Violation
+                && !may_lack_flag
+                && !suspect.signal.only_resembles
+            {
                 Status::Confirmed
             } else {
                 Status::Unconfirmed
@@ -66,13 +70,23 @@ impl Scheduler<'_> {
         Ok(investigation.close()?)
     }
 
-    /// Whether further runs can clear the plan's open failures: timeouts that only its first run had.
+    /// Whether further runs can clear the plan's open failures: timeouts that only its first run had, or resemblances.
     fn may_be_cleared(&self, trial: &Trial, latest: &Observation) -> bool {
         let entries = self.ledger.entries_of(trial.plan).iter();
         let mut open = entries
             .filter(|entry| entry.resolution == Resolution::Open)
             .peekable();
         let rechecks = self.ledger.count_runs(trial.plan) - 1;
+        let resemblances = self.ledger.open_resemblances(trial.plan);
+        if !resemblances.is_empty() && resemblances.len() == open.clone().count() {
+            let may_pass = |evidence: &Evidence| {
+                evidence.resolve() != resolution::Resolution::Worse
+                    && (!trial.gates.is_empty() || !evidence.has_recurred())
+            };
+            return rechecks < PAIRS_MAX as usize
+                && latest.status != RunStatus::OutOfTime
+                && resemblances.iter().all(may_pass);
+        }
         let has_failed = latest.signals.keys().any(|id| self.is_open(trial, id));
         open.peek().is_some()
             && open.all(|entry| entry.failure.is_timed)

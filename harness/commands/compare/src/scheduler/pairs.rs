@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use failpoints::symbol::Symbols;
 use reports::suite::comparison::record::{Resolution, RunPurpose};
+use runner::campaign::resolution::Evidence;
 use runner::system::deadline::Deadline;
 
 use super::new_only::fail_if_inconclusive;
@@ -59,6 +60,8 @@ enum Purpose {
     Retest(u64, Retest),
     /// The new build repeats a plan that the base cannot run.
     Recheck,
+    /// The base build runs the plan of this trial without its gates. A recheck follows.
+    Reference(Arc<Trial>),
 }
 
 impl Purpose {
@@ -70,7 +73,7 @@ impl Purpose {
         match self {
             _ if job.aim.is_kept_state() => RunPurpose::KeptState,
             Self::Rehearse(..) | Self::FollowRehearsal => RunPurpose::Rehearsal,
-            Self::Retest(..) | Self::Recheck => RunPurpose::Retest,
+            Self::Retest(..) | Self::Recheck | Self::Reference(_) => RunPurpose::Retest,
             Self::Compare | Self::Probe | Self::LearnSyncs if job.trial.is_required => {
                 RunPurpose::Suite
             }
@@ -143,16 +146,21 @@ impl Scheduler<'_> {
     pub(super) fn start_retest(&mut self, id: u64) -> Option<()> {
         let investigation = self.investigations.get(&id)?;
         let lead = self.leading(investigation)?;
-        let violation = self
-            .is_violation_of_new_alone(investigation, lead)
-            .then(|| lead.clone());
+        let omits_delays = self
+            .ledger
+            .awaits_run_without_delays(investigation.trial.plan);
+        let is_aimed = !omits_delays && self.is_violation_of_new_alone(investigation, lead);
+        let violation = is_aimed.then(|| lead.clone());
         let is_plain = !self.is_pursued(investigation, lead) || self.clock.is_past_end();
         let mut builds = self.random_order().to_vec();
         let investigation = self.investigations.get_mut(&id)?;
         let attempt = violation
             .as_ref()
             .map(|suspect| investigation.attempt(suspect, &self.changes, is_plain));
-        let (trial, mut aim) = investigation.variant(attempt.as_ref());
+        let (mut trial, mut aim) = investigation.variant(attempt.as_ref());
+        if omits_delays {
+            trial = trial.without_delays();
+        }
         // If the base build stalls too, only the full wait shows whether it has the hang.
         if let Some(suspect) = violation
             && suspect.is_hang()
@@ -172,7 +180,20 @@ impl Scheduler<'_> {
         Some(())
     }
 
+    /// Repeats a plan that only the new build can run. If a resemblance has recurred, the base build first runs it without its gates.
     pub(super) fn start_recheck(&mut self, trial: Arc<Trial>) {
+        let resemblances = self.ledger.open_resemblances(trial.plan);
+        if !trial.gates.is_empty() && resemblances.iter().any(Evidence::has_recurred) {
+            self.coverage.retests += 1;
+            let plain = trial.without_gates();
+            self.start(plain, Purpose::Reference(trial), &[BASE], &Aim::Everything);
+        } else {
+            self.repeat_alone(trial);
+        }
+    }
+
+    fn repeat_alone(&mut self, mut trial: Arc<Trial>) {
+        Arc::make_mut(&mut trial).omits_delays = self.ledger.awaits_run_without_delays(trial.plan);
         self.coverage.retests += 1;
         self.start(trial, Purpose::Recheck, &[NEW], &Aim::Everything);
     }
@@ -241,7 +262,10 @@ impl Scheduler<'_> {
 
     /// Records a finished run.
     pub(crate) fn record(&mut self, job: Job, mut run: Observation) -> anyhow::Result<()> {
-        if job.trial.is_new_only() {
+        let pending = self.pairs.get(&job.pair);
+        let is_reference =
+            pending.is_some_and(|pair| matches!(pair.purpose, Purpose::Reference(_)));
+        if job.trial.is_new_only() && !is_reference {
             // The base's job was queued before that was known, and has run nothing.
             if job.build == BASE {
                 return Ok(());
@@ -334,6 +358,10 @@ impl Scheduler<'_> {
         mut run: Observation,
     ) -> anyhow::Result<()> {
         let trial = pending.trial.clone();
+        if let Purpose::Reference(gated) = pending.purpose {
+            self.repeat_alone(gated);
+            return Ok(run.remove_dir()?);
+        }
         if trial.is_new_only() {
             return self.settle_new_only(trial, run);
         }

@@ -29,6 +29,8 @@ impl Scheduler<'_> {
             seed: job.trial.seed.to_string(),
             plan: job.trial.plan,
             is_variant: job.trial.is_variant,
+            has_delays: job.trial.has_delays(),
+            omits_delays: job.trial.omits_delays,
             aimed_at: aimed_at.and_then(DifferenceId::violation).cloned(),
             pair: job.pair,
             purpose,
@@ -50,9 +52,9 @@ impl Scheduler<'_> {
         }
     }
 
-    /// Whether a known bug excuses a violation: one of the base build or, without a run of the base, one of the new build.
+    /// Whether a violation matches a known bug: one of the base build or, without a run of the base, one of the new build.
     pub(super) fn has_listed_cause(&self, trial: &Trial, signal: &Signal) -> bool {
-        self.base_violations.is_listed(signal) || trial.is_new_only() && signal.known_bug.is_some()
+        self.base_violations.has_bug_of(signal) || trial.is_new_only() && signal.known_bug.is_some()
     }
 
     fn describe_failure(
@@ -70,6 +72,7 @@ impl Scheduler<'_> {
             violation,
             is_timed: signal.is_timeout,
             has_listed_cause: self.has_listed_cause(trial, signal),
+            only_resembles: signal.only_resembles,
             is_accepted: self.reason_to_accept(trial, id).is_some(),
         }
     }

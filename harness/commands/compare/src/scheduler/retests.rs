@@ -176,7 +176,13 @@ impl Scheduler<'_> {
                         && suspect.matches == suspect.retests
                         && self.is_pursued(investigation, suspect)
                         && self.clock.allows_overtime();
+                    // A bug of both builds takes more retests to pass.
+                    let may_be_known = suspect.signal.only_resembles
+                        && self.standing(investigation, suspect) == Standing::Rechecked
+                        && suspect.has_retests_left()
+                        && self.clock.allows_overtime();
                     suspect.retests >= RECHECKS
+                        && !may_be_known
                         && self.rules_out_pass(investigation, suspect)
                         && !is_being_confirmed
                 })

@@ -62,15 +62,7 @@ impl Narrowed {
 
 /// Whether the first plan has too many of the failures for both to have the same rate, by Fisher's exact test.
 pub(super) fn fails_more_often(first: HitCount, second: HitCount) -> bool {
-    let choose = |all: u64, some: u64| -> f64 {
-        let factors = (0..some).map(|index| all.saturating_sub(index) as f64 / (index + 1) as f64);
-        factors.product()
-    };
-    let failures = first.shown + second.shown;
-    let as_uneven: f64 = (first.shown..=failures)
-        .map(|own| choose(first.runs, own) * choose(second.runs, failures - own))
-        .sum();
-    as_uneven / choose(first.runs + second.runs, failures) <= CHANCE_MAX
+    first.chance_of_lead_over(second) <= CHANCE_MAX
 }
 
 /// Restricts each `delay_threads` step to the lines that it held in the run in `dir`.

@@ -1,45 +1,44 @@
 //! Executes a suite's runs in parallel, and records the result of each.
 //!
 //! A new violation is never retried, because a later pass would not disprove it. An inconclusive scenario is retried
-//! alone, since a busy machine is the usual cause. A different bug does not make up for a missed one. On the user's own
-//! build, a run that has a rare bug is repeated, and its scenario fails if the failure has too high a rate of [`recurrence`].
+//! alone, since a busy machine is the usual cause. A different bug does not make up for a missed one. A failure
+//! that only resembles a known bug gets [`reruns`], among the other runs.
 //!
 //! Each parallel run needs 512 MiB of free memory, and waits until the disk has 800 MiB for it. A known bug's run is
 //! kept without the members' data directories, so that the artifact stays small. The nightly suite extends one of each
 //! scenario's ten runs to three minutes, and spends the last third of `--for` on its hunt.
 
+mod display;
 mod gates;
-mod recurrence;
+mod reruns;
+mod resemblances;
 pub(crate) mod split;
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use checker::history::words::printable;
 use checker::verdict::{Exit, Guarantee};
-use indicatif::{ProgressBar, ProgressState, ProgressStyle};
 use reports::suite::{self, Control, Outcome as Rating, PartKind, Run, Store, Suite, UnknownPart};
-use reports::{Story, focus, quoted};
-use scenarios::bugs::Bug;
+use reports::{Story, quoted};
 use scenarios::combination::Combination;
 use scenarios::plan::{STAGES, StoreKind};
 use scenarios::storms::Storm;
 use scenarios::{Overrides, Scenario, bugs};
 
+pub use self::display::ProgressDisplay;
 use self::gates::{Flips, run_flipped};
-use self::recurrence::{Rate, Recurrence};
+use self::reruns::{References, Reruns};
 use crate::campaign::combinations::Variation;
 use crate::campaign::exit_code::exit_of;
-use crate::campaign::running::{self, Running};
+use crate::campaign::resolution::{Rerun, WITHOUT_DELAYS};
+use crate::campaign::running::Running;
 use crate::campaign::shard::Shard;
 use crate::campaign::upload::Uploader;
 use crate::campaign::{Cell, Jobs, Outcome, PreparedRun, run, tidy};
-use crate::judging;
-use crate::run::progress::{log_interval, spinner};
 use crate::run::{Interrupted, remove_data};
 use crate::subject::{self, EMBEDDED, Subject, gate_name};
-use crate::system::console::{causes, errln};
+use crate::system::console::causes;
 use crate::system::usage::usage;
 
 /// The positive control: a bug that is planted to verify that gauntlet detects it, and the scenario to plant it in.
@@ -103,8 +102,12 @@ struct Next<'a> {
     /// The index of its scenario-and-store pair in the suite. `None` for the positive control, which checks that a planted bug
     /// is detected.
     index: Option<usize>,
-    /// Whether it repeats a run to measure a [`recurrence`].
-    is_repeat: bool,
+    /// Set if it repeats a run whose failure resembles a known bug.
+    rerun: Option<Rerun>,
+    /// For a rerun, the gates that the repeated run flipped. A reference may lack some.
+    repeated_gates: Option<Vec<String>>,
+    /// After the run, whether its plan delays threads.
+    has_delays: bool,
     /// The feature gates to flip. After the run, those that were flipped.
     gates: Vec<String>,
 }
@@ -114,7 +117,9 @@ impl<'a> Next<'a> {
         Self {
             cell,
             index,
-            is_repeat: false,
+            rerun: None,
+            repeated_gates: None,
+            has_delays: false,
             gates: Vec::new(),
         }
     }
@@ -211,10 +216,13 @@ impl<'a> Work<'a> {
         let of_all = |number| repeated.iter().map(move |index| next(number, *index));
         // There is nothing to repeat if the shard is empty or every scenario is skipped.
         let can_repeat = std::cell::Cell::new(!planned.is_empty());
+        let references = References::new(self.subjects);
+        let reruns = Reruns::new(&planned, &references);
         let of_alone = |number| alone.iter().map(move |index| usual(number, *index));
         self.execute(
             Jobs::These(1),
             (0..runs).flat_map(of_alone),
+            &reruns,
             &can_repeat,
             save,
         )?;
@@ -228,7 +236,7 @@ impl<'a> Work<'a> {
                 .map(|(number, index)| usual(number, index)),
         );
         if self.suite.ended.is_none() {
-            self.execute(jobs, all.chain(further), &can_repeat, save)?;
+            self.execute(jobs, all.chain(further), &reruns, &can_repeat, save)?;
         }
 
         for number in 1..=FURTHER_RUNS {
@@ -246,20 +254,9 @@ impl<'a> Work<'a> {
                 }
             }
             self.board.all = self.board.finished + runs.len() as u64;
-            self.execute(Jobs::These(1), runs, &can_repeat, save)?;
+            self.execute(Jobs::These(1), runs, &reruns, &can_repeat, save)?;
         }
-        for _ in 0..recurrence::ROUNDS_MAX {
-            let repetitions = self.repetitions().into_iter();
-            let repeat = |(index, seed, gates): (usize, u64, Vec<String>)| Next {
-                is_repeat: true,
-                gates,
-                ..Next::new(Some(index), planned[index].with_seed(seed))
-            };
-            let runs: Vec<_> = repetitions.map(repeat).collect();
-            self.board.all = self.board.finished + runs.len() as u64;
-            self.execute(jobs, runs, &can_repeat, save)?;
-        }
-        self.fail_frequent_bugs()?;
+        self.conclude_resemblances(&reruns);
         self.board.bar.finish_and_clear();
         tidy(self.out, self.scenarios);
         for planned in &planned {
@@ -289,82 +286,6 @@ impl<'a> Work<'a> {
         for line in self.suite.stores[store].announce_unknown(will_test) {
             self.board.notice(&line);
         }
-    }
-
-    /// How often each rare bug excuses a scenario on one of the user's own builds, with the index of that pair.
-    fn recurrences(&self) -> Vec<(usize, Recurrence)> {
-        let cells = self.suite.cells.iter().enumerate();
-        cells
-            .filter(|(_, cell)| {
-                cell.outcome == Rating::Known && self.subjects[cell.store].pin.is_own_build()
-            })
-            .flat_map(|(index, cell)| {
-                let all = Recurrence::all_of(cell).into_iter();
-                all.filter(|recurrence| !self.provokes(&cell.scenario, recurrence))
-                    .map(move |recurrence| (index, recurrence))
-            })
-            .collect()
-    }
-
-    fn provokes(&self, name: &str, recurrence: &Recurrence) -> bool {
-        let scenario = self.scenarios.iter().find(|scenario| scenario.name == name);
-        let plan =
-            |scenario| scenarios::plan(scenario, recurrence.seed, &Overrides::default()).ok();
-        scenario
-            .and_then(plan)
-            .is_some_and(|plan| recurrence.bug.is_provoked_by(&plan))
-    }
-
-    /// The pair, the seed and the flipped gates of each run that is needed next to decide the rate of a rare bug. A job that fails anyway
-    /// needs none.
-    fn repetitions(&self) -> Vec<(usize, u64, Vec<String>)> {
-        let cells = &self.suite.cells;
-        if self.suite.ended.is_some() || cells.iter().any(|cell| is_final_surprise(cell.outcome)) {
-            return Vec::new();
-        }
-        let mut counts = BTreeMap::new();
-        for (index, recurrence) in self.recurrences() {
-            match recurrence.rate() {
-                Rate::Rare => {}
-                Rate::Frequent => return Vec::new(),
-                Rate::Undecided(needed) => {
-                    let count = counts
-                        .entry((index, recurrence.seed, recurrence.gates))
-                        .or_default();
-                    *count = needed.max(*count);
-                }
-            }
-        }
-        let runs = counts.into_iter();
-        runs.flat_map(|(run, count)| std::iter::repeat_n(run, count))
-            .collect()
-    }
-
-    /// Turns the runs that a rare bug excuses too often into failures, and rewrites the report of the first.
-    fn fail_frequent_bugs(&mut self) -> anyhow::Result<()> {
-        for (index, recurrence) in self.recurrences() {
-            if recurrence.rate() != Rate::Frequent {
-                continue;
-            }
-            let cell = &mut self.suite.cells[index];
-            for run in &mut cell.runs {
-                if !recurrence::is_excused_by(run, recurrence.bug) {
-                    continue;
-                }
-                run.outcome = Rating::New;
-                run.exit = Exit::Violated.code();
-                run.story = None;
-                if let Some(dir) = run.dir.as_ref().map(|dir| self.out.join(dir)) {
-                    let verdict = judging::read_verdict(&dir)?;
-                    let verdict = focus::on_bug(&verdict, &recurrence.bug.name());
-                    let verdict = focus::as_regression(&verdict, &recurrence.describe());
-                    run.story = Some(judging::write_report(&dir, &verdict)?);
-                    self.uploader.send(&dir, &cell.scenario);
-                }
-            }
-            cell.outcome = suite::Cell::outcome_of(&cell.runs);
-        }
-        Ok(())
     }
 
     /// The scenario-and-store pairs that this shard runs, the longest-running first.
@@ -424,18 +345,23 @@ impl<'a> Work<'a> {
         Ok((!plan.rounds.is_empty()).then_some(long_ms))
     }
 
-    /// Executes these runs and records their outcomes. Clears `can_repeat` once every scenario has been skipped on
-    /// every store.
+    /// Executes these runs and the reruns that they need, and records their outcomes. Clears `can_repeat` once every scenario
+    /// has been skipped on every store.
     fn execute<'c>(
         &mut self,
         jobs: Jobs,
         runs: impl IntoIterator<Item = Next<'c>>,
+        reruns: &Reruns<'c>,
         can_repeat: &std::cell::Cell<bool>,
         save: &mut dyn FnMut(&Suite),
     ) -> anyhow::Result<()> {
-        let end = run(jobs, self.out, runs, outcome_of, |next, outcome| {
+        let mut runs = runs.into_iter().fuse();
+        let runs = std::iter::from_fn(|| reruns.pop().or_else(|| runs.next()));
+        let references = reruns.references;
+        let execute = |next: &mut Next<'c>| outcome_of(next, references);
+        let end = run(jobs, self.out, runs, execute, |next, outcome| {
             match next.index {
-                Some(index) => self.record(index, &next, outcome, save)?,
+                Some(index) => self.record_with_reruns(index, &next, outcome, reruns, save)?,
                 None => record_control(outcome, &mut self.suite.control)?,
             }
             self.uploader.retry_if_due();
@@ -451,13 +377,14 @@ impl<'a> Work<'a> {
     }
 
     /// Adds a run to the results of its scenario and store. Keeps the run directory only for a new violation, a harness
-    /// failure, an inconclusive run, or the first reproduction of a known bug. A rare bug may yet fail the scenario on the
-    /// user's own build, so there each scenario keeps its first.
+    /// failure, an inconclusive run, or the first reproduction of a known bug. The first run that `is_doubted` for a
+    /// resemblance may yet fail the scenario, and is kept too.
     fn record(
         &mut self,
         index: usize,
         next: &Next<'_>,
         mut outcome: Outcome,
+        is_doubted: bool,
         save: &mut dyn FnMut(&Suite),
     ) -> anyhow::Result<()> {
         let executed = &next.cell;
@@ -468,20 +395,11 @@ impl<'a> Work<'a> {
             Some(story) if run.has_only_known_bugs() => story.bugs.as_slice(),
             _ => &[],
         };
-        let cell = &self.suite.cells[index];
-        let mut rare = Vec::new();
-        if executed.subject.pin.is_own_build() {
-            rare.extend(recurrence::rare_bugs(bugs, &cell.scenario));
-        }
-        let is_first_in_cell = |bug: &&Bug| {
-            let mut earlier = cell.runs.iter();
-            !earlier.any(|run| recurrence::is_excused_by(run, bug))
-        };
-        let is_first_of_bug = rare.iter().any(is_first_in_cell)
-            || bugs.iter().any(|bug| self.suite.run_of_bug(bug).is_none());
+        let is_first_of_bug =
+            is_doubted || bugs.iter().any(|bug| self.suite.run_of_bug(bug).is_none());
         let cell = &mut self.suite.cells[index];
         let has_stages = |story: &Story| cell.learns_stages_from(story);
-        if is_first_of_bug || !rare.is_empty() || outcome.story.as_ref().is_some_and(has_stages) {
+        if is_first_of_bug || outcome.story.as_ref().is_some_and(has_stages) {
             run.story.clone_from(&outcome.story);
         }
         let has_failed = is_final_surprise(run.outcome);
@@ -497,7 +415,7 @@ impl<'a> Work<'a> {
         if let (true, Some(dir)) = (keep, &outcome.dir) {
             let within = dir.strip_prefix(self.out).unwrap_or(dir);
             run.dir = Some(within.display().to_string());
-            if is_first_of_bug {
+            if is_first_of_bug && run.has_only_known_bugs() {
                 // Preallocated WALs would add hundreds of megabytes to the artifact of a job that passes.
                 remove_data(dir)?;
             }
@@ -639,19 +557,29 @@ impl Planned<'_> {
 }
 
 /// Runs one scenario on one store. Every error except an interruption by a signal becomes an outcome.
-fn outcome_of(next: &mut Next<'_>) -> anyhow::Result<Outcome> {
+fn outcome_of<'c>(next: &mut Next<'c>, references: &'c References<'c>) -> anyhow::Result<Outcome> {
+    let _running = Running::start(&next.cell.scenario.name);
+    if next.rerun.is_some_and(|rerun| rerun.is_of_reference)
+        && let Err(why) = references.substitute(next)
+    {
+        return Ok(Outcome {
+            exit: Exit::NothingRan.code(),
+            why: Some(why),
+            ..Outcome::default()
+        });
+    }
     let cell = &mut next.cell;
-    let _running = Running::start(&cell.scenario.name);
     let is_built_in = cell.scenario.is_built_in();
+    let has_delays = std::cell::Cell::new(false);
     let outcome = run_flipped(cell, &mut next.gates, |mut ready| {
-        if next.is_repeat {
-            ready
-                .plan
-                .omit_delays("the run repeats one that had a rare bug");
+        has_delays.set(ready.plan.has_delays());
+        if next.rerun.is_some_and(|rerun| rerun.omits_delays) {
+            ready.plan.omit_delays(WITHOUT_DELAYS);
         }
         ready.options.allows_stale = is_built_in;
         ready.run_in_suite()
     });
+    next.has_delays = has_delays.get();
     match outcome {
         Err(error) if !error.is::<Interrupted>() => Ok(Outcome {
             scenario: cell.scenario.name.clone(),
@@ -690,6 +618,7 @@ pub fn store(subject: &Subject) -> Store {
         short,
         etcd_args: subject.etcd_args.clone(),
         unknown: Vec::new(),
+        resemblances: Vec::new(),
     }
 }
 
@@ -759,64 +688,6 @@ fn to_result(outcome: &Outcome, next: &Next<'_>) -> Run {
         story: outcome.story.clone().filter(|story| {
             result == Rating::New || result == Rating::Passed && !story.allowed_exits.is_empty()
         }),
-    }
-}
-
-/// Live output: a progress line, and notices that should not wait for the summary.
-pub struct ProgressDisplay {
-    bar: ProgressBar,
-    all: u64,
-    finished: u64,
-    start: Instant,
-    last: Instant,
-}
-
-impl Default for ProgressDisplay {
-    fn default() -> Self {
-        let running = |_: &ProgressState, out: &mut dyn std::fmt::Write| {
-            let _ = out.write_str(&running::describe());
-        };
-        let style = ProgressStyle::with_template("{spinner} {elapsed}  {msg}\n  {running}");
-        Self {
-            bar: spinner(style.map(|style| style.with_key("running", running))),
-            all: 0,
-            finished: 0,
-            start: Instant::now(),
-            last: Instant::now(),
-        }
-    }
-}
-
-impl ProgressDisplay {
-    fn show(&mut self, cells: &[suite::Cell], subject: &Subject, index: usize) {
-        self.finished += 1;
-        self.all = self.all.max(self.finished);
-        let surprises = cells.iter().filter(|cell| is_final_surprise(cell.outcome));
-        let surprises = match surprises.count() {
-            0 => String::new(),
-            failed => format!("   {failed} failed"),
-        };
-        let (finished, all, scenario) = (self.finished, self.all, &cells[index].scenario);
-        let store = store(subject).name;
-        self.update(format!(
-            "{finished} of {all} done; latest: {scenario} on {store}{surprises}"
-        ));
-    }
-
-    /// Replaces the progress line on a terminal. A log gets it only at intervals.
-    #[doc(hidden)]
-    pub fn update(&mut self, line: String) {
-        if !self.bar.is_hidden() {
-            self.bar.set_message(line);
-        } else if self.last.elapsed() >= log_interval(self.last - self.start) {
-            self.last = Instant::now();
-            errln!("{}", format!("{line}   {}", running::describe()).trim_end());
-        }
-    }
-
-    #[doc(hidden)]
-    pub fn notice(&self, line: &str) {
-        self.bar.suspend(|| errln!("{}", printable(line)));
     }
 }
 

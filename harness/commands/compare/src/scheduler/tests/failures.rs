@@ -232,6 +232,43 @@ fn a_known_bug_is_retested_although_no_further_trial_fits() {
 }
 
 #[test]
+fn a_resemblance_that_recurs_only_on_the_new_build_rules_out_a_pass() {
+    let failed = failed_run("listed bug");
+    for simulation in simulations(&[None, Some(10), Some(120)]).take(6) {
+        let mut runs = 0;
+        let (comparison, unresolved) = simulation.conclude(|scenario, build| {
+            let is_exposed = (scenario, build) == ("scenario-2", NEW);
+            runs += u32::from(is_exposed);
+            fail_if(is_exposed && [1, 3].contains(&runs), &failed)
+        });
+        assert!(!simulation.passes(&comparison, &unresolved));
+    }
+}
+
+#[test]
+fn a_resemblance_passes_only_after_repeats_without_its_delays() {
+    let text = "name = 'storm'\ntitle = 'A'\nstep = [{ do = 'delay_threads', target = 'm1' }]";
+    let mut simulation = Simulation::of_releases([RELEASE; 2]);
+    simulation.scenarios = vec![Scenario::parse("storm.toml", text).unwrap()];
+    simulation.time = None;
+    let failed = failed_run("listed bug");
+    for fails_without_delays in [false, true] {
+        let mut is_first = true;
+        let (comparison, unresolved) = simulation.simulate(|job| {
+            let fails = job.build == NEW
+                && (std::mem::take(&mut is_first)
+                    || job.trial.omits_delays && fails_without_delays);
+            fail_if(fails, &failed)
+        });
+        assert!(comparison.runs.iter().any(|run| run.omits_delays));
+        assert_eq!(
+            simulation.passes(&comparison, &unresolved),
+            !fails_without_delays
+        );
+    }
+}
+
+#[test]
 fn a_step_that_both_builds_fail_hides_no_expectation() {
     let simulation = Simulation::new("");
     for (kind, skipped, passes) in [

@@ -199,7 +199,7 @@ fn lost(bug: Option<&str>) -> Observation {
     let mut run = violation_if(true, "lost");
     for signal in run.signals.values_mut() {
         signal.known_bug = bug.map(str::to_owned);
-        signal.matches_signature = bug.is_some();
+        signal.only_resembles = bug.is_some();
     }
     run
 }
