@@ -149,7 +149,7 @@ pub const SCHEMA_MAJOR: u32 = 1;
 ///   killed during a crash has `last_lines`.
 /// * 1.18: a header's `leader_id`, `coverage.changed`, `facts.observed_rule`, the effect `stale_anchor`, the file change `forced_behind`,
 ///   `stale.ANCHOR` in the verdict's `options`, and the story's
-///   `changed` and `stale`. The effect and the uncompared reason `suspended`, and `was_interrupted` in the record of crash states.
+///   `changed` and `stale`. `only_resembles` under `known`. The effect and the uncompared reason `suspended`, and `was_interrupted` in the record of crash states.
 ///
 /// `plan.toml` has its own version. It has rounds from 1.5, `under_test` and `limits` from 1.7, `more_rounds` from 1.8,
 /// and crash states from 1.9. From 1.10 it has the event `writes`, `delay_threads`, `restore_options`,
@@ -161,7 +161,8 @@ pub const SCHEMA_MAJOR: u32 = 1;
 /// `results.json` has its own version too. It has `scope` and `comparison` from 1.1, `lines` and `related` from 1.2,
 /// `not_checked`, `allowance` and `by_design` from 1.3, and `strict_searches` from 1.4. From 1.5, a comparison has
 /// `runs`, `failures`, `time_uses` and `line_counts`. From 1.6, a run has `changed`, `stale` and `gates`, and a store has
-/// `etcd_args` and `unknown`. A run also has `denied`, and the scope `allow_reduced`.
+/// `etcd_args` and `unknown`. A run also has `denied`, the scope `allow_reduced`, and a store `resemblances`. In a comparison, a
+/// run has `has_delays` and `omits_delays`, and a failure `only_resembles`.
 pub const SCHEMA_MINOR: u32 = 18;
 
 pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {

@@ -476,7 +476,6 @@ fn built_in() -> Vec<Bug> {
         "security",
         "availability",
         "membership",
-        "recent",
         "embedded",
     ];
     let parse = |(file, text)| match parse(file, text) {
