@@ -257,7 +257,7 @@ fn only_a_users_entry_names_a_scenario_that_shadows_a_built_in_one() {
     );
     relabel(dir.path(), "3.5.16");
     let row = "[[bug]]\nid = \"ours\"\ntitle = \"t\"\ncosts = \"c\"\nseverity = \"data\"\nsource = \"run\"\n\
-               breaks = [\"linearizable\"]\nreleases = [\"3.5.0..\"]\nscenarios = [\"compact-rewrite\"]\n";
+               breaks = [\"serializable\"]\nreleases = [\"3.5.0..\"]\nscenarios = [\"compact-rewrite\"]\n";
     write(dir.path(), "bugs.toml", row);
     let mut plan = harness::judging::read_plan(dir.path()).expect("a plan");
     plan.scenario = "compact-rewrite".into();
