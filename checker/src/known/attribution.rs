@@ -360,8 +360,12 @@ fn matched_excuse<'b>(
     bugs: &'b [KnownBug],
 ) -> Option<BugExcuse<'b>> {
     let finding = violation.finding;
-    // A violation that remains without the members that have a defect is not that defect's.
-    let is_eligible = |_: &KnownBug, _: &Signature| violation.rejudged == Rejudged::Impossible;
+    // A violation that remains without the members that have a defect is not that defect's. But each forced start can drop
+    // writes, and the defect is not recorded for all of them.
+    let is_eligible = |bug: &KnownBug, _: &Signature| {
+        violation.rejudged == Rejudged::Impossible
+            || bug.damaging_defect() == Some(DefectSymptom::UncommittedWrites)
+    };
     let BestMatch {
         signature,
         cause,

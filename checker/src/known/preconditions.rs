@@ -172,7 +172,7 @@ preconditions! {
         = endless_ttl, kind: Confirmation, carries: Common;
     UnknownCause "unknown-cause" "never met: findings only resemble the bug"
         = unknown_cause, kind: Event, carries: Common;
-    RepeatedReadIndex "repeated-read-index" "any member retried a ReadIndex request"
+    RepeatedReadIndex "repeated-read-index" "the finding's read was served in a term that had ended, after a ReadIndex request was retried"
         = effects::repeated_read_index, kind: Confirmation, carries: Common;
     SavedOlderSnapshot "saved-older-snapshot" "in a faulty member's WAL, the snapshot that its crash message names follows a newer one"
         = snapshots::saved_older_snapshot, kind: Event, carries: Common;

@@ -74,7 +74,6 @@ fn a_job_passes_and_names_each_kind_of_absent_anchor() {
             "finished scheduled compaction",
             "finished deferred  compaction",
         ),
-        ("closed old backend file", "closed the backend file"),
     ];
     write_changed_build(&gauntlet, "3.7.5", &changes);
     let scenarios = [
@@ -93,8 +92,7 @@ fn a_job_passes_and_names_each_kind_of_absent_anchor() {
         "the metric etcd_server_has_leader (is not exported)",
         "the error text \"corrupt cluster\" (is not in the binary)",
         "the log message \"finished scheduled compaction\" (is not in the binary)",
-        "the log message \"closed old backend file\" (is not in the binary)",
-        "with 7 stale anchors",
+        "with 6 stale anchors",
     ] {
         assert!(printed.contains(anchor), "{anchor}: {printed}");
     }

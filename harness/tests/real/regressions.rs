@@ -277,7 +277,10 @@ fn a_list_that_matches_everything_passes_no_repeatable_regression() {
     ] {
         let gauntlet = Gauntlet::new();
         write_build_without(&gauntlet, function);
-        write_scenario(&gauntlet, &format!("{LEASE_LOOKUPS}\nwatchers = 1"));
+        write_scenario(
+            &gauntlet,
+            &format!("{LEASE_LOOKUPS}\n[[traffic.watchers]]\neach = 1\nstart = 'now'"),
+        );
         write_list_of_everything(&gauntlet);
         let (code, printed) = job(&gauntlet, &["mine.toml", "--known", "everything.toml"]);
         assert_eq!(code, 1, "{function}: {printed}");

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::mem::discriminant;
 
-use super::{Trigger, is_concerned, is_faulty, may_have_acted};
+use super::{Trigger, cited, is_concerned, is_faulty, may_have_acted};
 use crate::history::words::moment;
 use crate::history::{
     ClusterRequest, Effect, EffectKind, FaultAction, MaintenanceRequest, ObservationRecord,
@@ -160,9 +160,18 @@ single_effects! {
     forced_new_cluster: is_faulty ForcedNewCluster "started with --force-new-cluster";
     partitioned: is_concerned Partitioned "was partitioned";
     removed: is_faulty Removed "was removed";
-    repeated_read_index: is_anyone RetriedReadIndex "retried a ReadIndex request";
     restored: is_anyone Restored "was restored from a backup";
     triggered_fault: is_concerned TriggeredFault "triggered a fault";
+}
+
+/// Only a deposed leader can release a read in its own term after a response from a later term.
+pub(super) fn repeated_read_index(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    let read = cited(run, finding).max_by_key(|op| op.call)?;
+    let old_term = read.term().filter(|_| !read.request.writes())?;
+    cited(run, finding).find(|op| op.latest() <= read.call && op.term() > Some(old_term))?;
+    let retry = of_kind(run, EffectKind::RetriedReadIndex, since)
+        .rfind(|retry| retry.at <= read.latest())?;
+    Some(describe(retry, "retried a ReadIndex request"))
 }
 
 /// The request makes every member reopen its WAL. The purge is known from the log, whose times are less exact.

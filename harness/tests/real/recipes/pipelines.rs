@@ -71,6 +71,8 @@ fn prow_runs_the_nightly_suite_and_publishes_no_requests_of_known_bugs() {
     let words = Vec::from_iter(words);
     assert!(words.concat().contains(&quick), "{words:?}");
     let machine = Machine::new(0);
+    // The reference, which this machine has no Go to build.
+    machine.cache_release(&machine.path("home"), "3.7.5+gofail");
     // The stand-in for etcd's Makefile builds only after gofail has been enabled.
     let binary = machine.path("workspace/bin/etcd");
     fs::remove_file(&binary).unwrap();

@@ -205,9 +205,10 @@ impl Work<'_> {
 fn describe_open(scenario: &str, bug: &str, reason: &str, group: &Resemblances) -> Problem {
     let why = match &group.reference_problem {
         Some(why) => format!("No reference can run it: {}", why.trim_end_matches('.')),
-        None => "That does not decide whether it is a regression".to_owned(),
+        None => "The runs do not decide whether it is a regression".to_owned(),
     };
     let advice = resolution::advise(bug);
-    let message = format!("A failure in {scenario} resembles {bug}, but {reason}. {why}. {advice}");
+    // A summary shortens the message at its end, and the cause can be long.
+    let message = format!("A failure in {scenario} resembles {bug}, but {reason}. {advice}. {why}");
     Problem::new(Exit::Inconclusive, "resembles a known bug", &message)
 }

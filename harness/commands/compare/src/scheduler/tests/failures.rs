@@ -187,9 +187,14 @@ fn a_failure_that_both_builds_have_equally_often_rarely_prevents_a_pass(extent: 
                     assert!(is_right || found.effect != Effect::Worse, "{found:?}");
                 }
             }
-            // An unknown failure is open until the base build has it too, and the time may not suffice for that.
-            let may_be_red = name != "listed bug" && percent < 100;
-            assert!(red == 0 || may_be_red && red <= 3, "{name} at {percent} %");
+            // An unknown failure, or a listed one that recurs, is open until the base build has it too. The time may not
+            // suffice for that.
+            let red_max = match (name, percent) {
+                (_, 100) => 0,
+                ("listed bug", _) => 1,
+                _ => 3,
+            };
+            assert!(red <= red_max, "{name} at {percent} %: {red}");
         }
     }
 }
