@@ -100,7 +100,7 @@ fn a_job_passes_and_names_each_kind_of_absent_anchor() {
     let (code, printed) = job(&gauntlet, &["apply-crash", "--strict"]);
     assert_eq!(code, 2, "{printed}");
     assert!(
-        printed.contains("--strict is set, and the build has 2 stale anchors"),
+        printed.contains("--strict is set, and the build has 1 stale anchor"),
         "{printed}"
     );
 

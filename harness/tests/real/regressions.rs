@@ -247,7 +247,8 @@ fn a_bug_that_the_users_file_accepts_is_not_repeated() {
     }
 }
 
-/// A known-bug file whose one entry names every violation.
+/// A known-bug file whose one entry names every violation after a defragmentation. Without a precondition, a signature would
+/// have to name each request.
 fn write_list_of_everything(gauntlet: &Gauntlet) {
     let breaks = Guarantee::ALL.map(Guarantee::name);
     let kinds: Vec<_> = FindingKind::ALL.iter().map(|kind| kind.name()).collect();
@@ -262,7 +263,7 @@ fn write_list_of_everything(gauntlet: &Gauntlet) {
         accept = false
         breaks = {breaks:?}
         scenarios = ['mine']
-        shows = [{{ what = {kinds:?} }}, {{ what = {kinds:?}, site = '.' }}]"
+        shows = [{{ what = {kinds:?}, after = 'defragmented' }}, {{ what = {kinds:?} }}, {{ what = {kinds:?}, site = '.' }}]"
     );
     std::fs::write(gauntlet.out.path().join("everything.toml"), list).unwrap();
 }
@@ -279,7 +280,15 @@ fn a_list_that_matches_everything_passes_no_repeatable_regression() {
         write_build_without(&gauntlet, function);
         write_scenario(
             &gauntlet,
-            &format!("{LEASE_LOOKUPS}\n[[traffic.watchers]]\neach = 1\nstart = 'now'"),
+            &format!(
+                "{LEASE_LOOKUPS}
+            [[traffic.watchers]]
+            each = 1
+            start = 'now'
+            [[step]]
+            do = 'defragment'
+            target = 'm1'"
+            ),
         );
         write_list_of_everything(&gauntlet);
         let (code, printed) = job(&gauntlet, &["mine.toml", "--known", "everything.toml"]);
