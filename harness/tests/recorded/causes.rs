@@ -170,7 +170,22 @@ impl Script {
                 self.ask(json!({"op": "lease_time_to_live", "id": "1"}), response);
                 self.cite();
             }
-            "repeated-read-index" => self.effect("retried_read_index"),
+            "repeated-read-index" => {
+                self.effect("retried_read_index");
+                self.term += 1;
+                self.ask_on(
+                    "m1",
+                    json!({"op": "put", "key": "a", "value": "v"}),
+                    json!({"op": "put"}),
+                );
+                self.cite();
+                self.term -= 1;
+                self.ask(
+                    json!({"op": "range", "key": "a"}),
+                    json!({"op": "range", "kvs": [], "count": 0}),
+                );
+                self.cite();
+            }
             "changed-accounts" => self.ask(
                 json!({"op": "auth", "change": "enable"}),
                 json!({"op": "auth"}),
