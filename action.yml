@@ -75,6 +75,31 @@ runs:
       with:
         path: ~/.cache/gauntlet
         key: gauntlet-etcd-${{ runner.os }}-${{ runner.arch }}-${{ steps.hashes.outputs.source }}-${{ steps.hashes.outputs.stores }}
+    # gauntlet prints the artifact's name in its commands, so the name is taken before it runs. A name can be taken once
+    # in a workflow run: by this step in another call of a workflow, or in the same job.
+    - id: placeholder
+      if: inputs.install-only != 'true'
+      shell: bash
+      run: |
+        file=$(mktemp -d)/unfinished.txt
+        echo "The job has not uploaded its results." > "$file"
+        echo "file=$file" >> "$GITHUB_OUTPUT"
+    - id: reserve
+      if: inputs.install-only != 'true'
+      continue-on-error: true
+      uses: actions/upload-artifact@v6
+      with:
+        name: gauntlet-${{ github.job }}-${{ strategy.job-index }}
+        path: ${{ steps.placeholder.outputs.file }}
+    - id: artifact
+      if: inputs.install-only != 'true'
+      shell: bash
+      env:
+        NAME: gauntlet-${{ github.job }}-${{ strategy.job-index }}
+        RESERVED: ${{ steps.reserve.outcome }}
+      run: |
+        [ "$RESERVED" = success ] || NAME+=-$(od -An -N4 -tx4 /dev/urandom | tr -d ' ')
+        echo "name=$NAME" >> "$GITHUB_OUTPUT"
     - id: suite
       if: inputs.install-only != 'true'
       shell: bash
@@ -87,7 +112,7 @@ runs:
         WORKLOAD: ${{ inputs.workload }}
         ALLOW_REDUCED: ${{ inputs.allow-reduced }}
         ARGS: ${{ inputs.args }}
-        ARTIFACT: gauntlet-${{ github.job }}-${{ strategy.job-index }}.zip
+        ARTIFACT: ${{ steps.artifact.outputs.name }}.zip
         OUT: ${{ inputs.out }}
       run: |
         # The shell expands the patterns. One that matches nothing reaches gauntlet, which rejects it.
@@ -131,20 +156,9 @@ runs:
       with:
         path: ~/.cache/gauntlet
         key: ${{ steps.etcd-cache.outputs.cache-primary-key }}
-    - id: named
-      if: always() && inputs.install-only != 'true'
-      continue-on-error: true
+    - if: always() && steps.artifact.outcome == 'success'
       uses: actions/upload-artifact@v6
       with:
-        name: gauntlet-${{ github.job }}-${{ strategy.job-index }}
+        name: ${{ steps.artifact.outputs.name }}
         path: ${{ inputs.out }}
-    # A name can be taken once in a workflow run: by this step in another call of a workflow, or in the same job.
-    - id: unique
-      if: always() && steps.named.outcome == 'failure'
-      shell: bash
-      run: echo "suffix=$(od -An -N4 -tx4 /dev/urandom | tr -d ' ')" >> "$GITHUB_OUTPUT"
-    - if: always() && steps.named.outcome == 'failure'
-      uses: actions/upload-artifact@v6
-      with:
-        name: gauntlet-${{ github.job }}-${{ strategy.job-index }}-${{ steps.unique.outputs.suffix }}
-        path: ${{ inputs.out }}
+        overwrite: true

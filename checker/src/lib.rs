@@ -4,6 +4,7 @@
 //!
 //! | layer | module | its job |
 //! | --- | --- | --- |
+//! | model | [`model`] | a sequential model of etcd's key-value store |
 //! | words | [`verdict`] | verdicts, findings, and the assumptions on which a finding rests |
 //! | records | [`run`] | requests paired with their responses; the rules that the store turns off |
 //! | engines | [`zones`], [`transactions`], [`linearizable`] | the order of key-value operations |
@@ -12,6 +13,8 @@
 //! | causes | [`known`] | the known bug to which a violation is attributed |
 //! | verdict | [`judge`] | all checks; rules on each violation, and derives the verdict and exit code |
 //! | long runs | [`segments`] | what one segment leaves for the next |
+//! | measurements | [`measure`] | a run's availability and resources, and limits on them |
+//! | clients | [`harm`] | what the clients of `gauntlet test` lost or did twice |
 //!
 //! A wrong "holds" needs a mistake in a check's own rule, or in one of these files:
 //!
@@ -24,7 +27,7 @@
 //! | `checks/recovers.rs`, with the runner's `crash/` | A crash state counts as good only if its member was read and compared. |
 //! | `run/optional.rs` | A rule that is off is listed. |
 //! | `judge/decision.rs` | A check whose finding was set aside does not hold. |
-//! | `judge.rs`, `judge/planned.rs` | Nothing holds if records are missing, or the plan was not carried out. |
+//! | `judge/mod.rs`, `judge/planned.rs` | Nothing holds if records are missing, or the plan was not carried out. |
 //!
 //! An engine can also be called directly:
 //!
@@ -70,14 +73,17 @@
 //! * A client's cache needs no check of its own. Linearizability covers the list, and the watch check covers the stream
 //!   up to its last event or progress notification.
 //! * If no order is found, [`transactions`] can still decide the history. [`zones`] serves other tools' histories.
-//! * `foreign/tests/oracle` compares the engines on small histories with stateright's tester, a plain search and an
+//! * `checker/foreign/tests/oracle` compares the engines on small histories with stateright's tester, a plain search and an
 //!   enumeration of all orders.
 #![forbid(unsafe_code)]
 
 pub mod checks;
+pub mod harm;
 pub mod judge;
 pub mod known;
 pub mod linearizable;
+pub mod measure;
+pub mod model;
 pub mod run;
 pub mod segments;
 mod state;
@@ -86,5 +92,3 @@ pub mod verdict;
 pub mod zones;
 
 pub use history;
-pub use linearizability as generic;
-pub use model;

@@ -26,7 +26,6 @@ const SYMBOL_VALUE_AT: u64 = 8;
 
 /// The wall clock of a process that has the wrapper.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct WallClock {
     /// The memory that the process had when the wrapper was installed. It is empty after an exec or an exit.
     memory: File,
@@ -59,7 +58,6 @@ impl WallClock {
 }
 
 /// Checks that this machine's vDSO can get the wrapper, and that the kernel allows such writes.
-#[doc(hidden)]
 pub fn probe() -> io::Result<()> {
     let memory = File::options()
         .read(true)

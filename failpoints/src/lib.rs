@@ -47,11 +47,9 @@
 
 #![deny(unsafe_code)]
 
-#[doc(hidden)]
 pub mod clock;
 pub mod decimal;
 pub mod disk;
-#[doc(hidden)]
 pub mod fixture;
 pub mod gofail;
 mod helper;

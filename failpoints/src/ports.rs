@@ -54,9 +54,6 @@ pub enum PortError {
     /// The port is in the ephemeral range, so the kernel may assign it to an outgoing connection.
     #[error("port {port} is in the range for outgoing connections ({start}-{end}, {EPHEMERAL})")]
     Ephemeral { port: u16, start: u16, end: u16 },
-    /// Not returned: if the ephemeral range covers all usable ports, some of them are leased anyway.
-    #[error("{EPHEMERAL} is {start}-{end}, which leaves no port for members; narrow it")]
-    NoneLeft { start: u16, end: u16 },
     #[error("all {tried} ports outside {EPHEMERAL} are in use")]
     Exhausted { tried: usize },
     #[error("{path}: {source}")]

@@ -17,7 +17,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use runner::campaign::{Cell, resolve};
 use runner::run::progress::Progress;
-use runner::run::{record, runtime};
+use runner::run::record;
+use runner::system::runtime;
 use runner::tap::Tap;
 use runner::workload::admin::Admin;
 use runner::workload::setup::set_up;
@@ -78,8 +79,15 @@ async fn compare(
     rounds: usize,
 ) -> anyhow::Result<()> {
     let mut addresses = Vec::new();
-    for member in admin.cluster().names().await {
-        addresses.push(admin.cluster().client_endpoint(&member).await?.address);
+    for member in admin.cluster().roster().names().await {
+        addresses.push(
+            admin
+                .cluster()
+                .roster()
+                .client_endpoint(&member)
+                .await?
+                .address,
+        );
     }
     let connect = async |protocol| clients.spawn(connect(protocol, addresses.clone())).await?;
     let forwarded = [

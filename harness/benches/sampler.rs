@@ -48,7 +48,7 @@ fn main() -> anyhow::Result<()> {
     let run = record(plan, &prepared.options, &progress, async |admin: &Admin| {
         tokio::select! {
             rates = compare(admin, plan, pairs) => rates,
-            ended = phases(plan, admin, &progress) => ended.and(Err(anyhow::anyhow!("traffic ended early"))),
+            ended = phases(plan, admin, None, &progress) => ended.and(Err(anyhow::anyhow!("traffic ended early"))),
         }
     });
     let rates = runtime()?.block_on(run)?.result;

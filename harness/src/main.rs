@@ -7,6 +7,6 @@ fn main() -> ExitCode {
     failpoints::process::launcher_main();
     failpoints::disk::server_main();
     failpoints::trace::tracer_main();
-    tester::supervisor_main();
+    harness::supervisor_main();
     harness::cli::main()
 }

@@ -174,7 +174,7 @@ fn verdict(dir: &Path, history: &[Value]) -> Verdict {
         .map(|record| record.to_string() + "\n")
         .collect();
     std::fs::write(dir.join("history.jsonl"), lines).unwrap();
-    harness::judging::judge(dir).unwrap().0.verdict
+    runner::judging::judge(dir).unwrap().0.verdict
 }
 
 /// The fields in the first column of the manual's table.

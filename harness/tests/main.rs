@@ -7,6 +7,7 @@ mod docs;
 mod fields;
 mod install;
 mod model;
+mod output_files;
 mod recorded;
 mod relations;
 mod released;

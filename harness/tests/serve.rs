@@ -33,6 +33,92 @@ fn judged(runs: &Path, scenario: &str, number: usize) -> String {
     name
 }
 
+/// Writes the results and the page of a job whose only run is in `run`, below `dir`.
+pub(crate) fn write_job(dir: &Path, run: &str, outcome: &str) {
+    let story = fs::read(dir.join(run).join("story.json")).unwrap();
+    let story: reports::Story = serde_json::from_slice(&story).unwrap();
+    let results = serde_json::json!({
+        "major": 1, "minor": 6, "build": "", "suite": "smoke", "began": "2026-12-17T09:00:00Z", "took_ms": 1, "exit": 1,
+        "control": reports::suite::Control::default(),
+        "stores": [{"spec": "etcd", "name": story.store, "short": "etcd"}],
+        "cells": [{
+            "scenario": story.scenario, "title": "", "store": 0, "outcome": outcome, "bugs": [],
+            "runs": [{
+                "seed": "1", "outcome": outcome, "exit": 1, "summary": story.sentence, "time_to_verdict_ms": 99_000,
+                "story": story, "dir": run,
+            }],
+        }],
+    });
+    fs::write(dir.join("results.json"), results.to_string()).unwrap();
+    let suite = serde_json::from_value(results).unwrap();
+    fs::write(dir.join("index.html"), reports::suite::html(&suite)).unwrap();
+}
+
+/// The texts of the list's rows, without their links.
+fn rows(list: &str) -> Vec<String> {
+    let rows = list.split(r#"<td class="when""#).skip(1);
+    rows.map(|row| {
+        let cells = row.split("</tr>").next().unwrap();
+        let texts = cells
+            .split('>')
+            .skip(1)
+            .filter_map(|text| text.split('<').next());
+        texts.collect()
+    })
+    .collect()
+}
+
+#[test]
+fn a_run_has_the_outcome_that_its_job_gave_it_even_once_it_is_deleted() {
+    for (outcome, count) in [
+        ("new", "1 with new violations"),
+        ("undecided", "1 inconclusive"),
+    ] {
+        let job = tempfile::tempdir().unwrap();
+        let run = judged(job.path(), "defrag-crash", 1);
+        write_job(job.path(), &run, outcome);
+        let server = Server::over(job.path());
+        let kept = server.get("/");
+        fs::remove_dir_all(job.path().join(&run)).unwrap();
+        let deleted = server.get("/");
+        assert!(kept.contains(count) && deleted.contains(count), "{kept}");
+        assert!(kept.contains("report.html") && !deleted.contains("report.html"));
+        assert_eq!(rows(&kept).len(), 1);
+        assert_eq!(rows(&kept), rows(&deleted));
+    }
+}
+
+#[test]
+fn the_list_has_the_outcome_and_the_gaps_of_each_report() {
+    let runs = tempfile::tempdir().unwrap();
+    let mut gaps = Vec::new();
+    for (number, run) in ["3.6.17/partitions", "embedded/defrag-crash-14685"]
+        .iter()
+        .enumerate()
+    {
+        let dir = runs
+            .path()
+            .join(format!("s/20261217T101112.000Z-{number}-7"));
+        let archive = format!("{}/tests/recorded/{run}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+        tar::Archive::new(GzDecoder::new(File::open(archive).unwrap()))
+            .unpack(&dir)
+            .unwrap();
+        let (_, story) = runner::judging::judge_and_write(&dir, false).unwrap();
+        gaps.push(story.not_covered);
+    }
+    let server = Server::over(runs.path());
+    // A planted bug fails its run, and its job.
+    assert!(server.get("/").contains("1 with new violations"));
+    assert!(!gaps[0].is_empty());
+    for query in ["not+checked", "not+covered", "%22not+covered%22"] {
+        let found = rows(&server.get(&format!("/?q=partitions+{query}")));
+        for gap in &gaps[0] {
+            let name = gap.split(" (").next().unwrap();
+            assert!(found[0].contains(name), "{name}: {found:?}");
+        }
+    }
+}
+
 #[test]
 fn server_serves_only_run_files_and_only_to_localhost() {
     let place = tempfile::tempdir().unwrap();

@@ -19,7 +19,7 @@ impl Given {
         plan.store = StorePin {
             spec: "embedded".into(),
             version: "3.5.16".into(),
-            sha256: harness::install::sha256_of(Path::new(GAUNTLET)).unwrap(),
+            sha256: install::sha256_of(Path::new(GAUNTLET)).unwrap(),
             kind: StoreKind::Embedded,
             ..StorePin::default()
         };

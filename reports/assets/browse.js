@@ -14,7 +14,12 @@ const refresh = async () => {
     if (!next || next.innerHTML === part.innerHTML) continue;
     const picked = new Set([...part.querySelectorAll("input")].filter((box) => box.checked).map((box) => box.value));
     for (const box of next.querySelectorAll("input")) box.checked = picked.has(box.value);
+    const focused = part.contains(document.activeElement) ? document.activeElement : null;
     part.replaceWith(next);
+    // Rows move as runs are added, so the focus returns to the control that has the same markup.
+    const controls = focused ? [...next.querySelectorAll(focused.localName)] : [];
+    const successor = controls.find((control) => control.isEqualNode(focused)) ?? controls[0];
+    if (successor instanceof HTMLElement) successor.focus({ preventScroll: true });
   }
 };
 const scheduleRefresh = () => setTimeout(() => refresh().finally(scheduleRefresh), refreshSeconds * 1000);

@@ -50,7 +50,6 @@ pub fn shown_in(html: &str) -> Vec<Failure> {
 }
 
 /// Embeds a run's target in its `report.html`, for [`target_in`].
-#[doc(hidden)]
 pub fn embed_target(page: &mut String, target: &Target) {
     if let Some(position) = page.find(SHOWN) {
         let json = serde_json::to_string(target).unwrap_or_default();
@@ -61,7 +60,6 @@ pub fn embed_target(page: &mut String, target: &Target) {
     }
 }
 
-#[doc(hidden)]
 pub fn target_in(html: &str) -> Option<Target> {
     json_after(TARGET, html)
 }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-pub use checker::history::words::moment;
+pub(crate) use checker::history::words::moment;
 pub(crate) use checker::history::words::moment_to;
 
 const MINUTE: u64 = 60_000_000_000;

@@ -4,24 +4,21 @@
 //! for a plan that the user has already run are complete. For other plans, the reader has to name the store.
 
 use checker::history::words::printable;
-use checker::known::{Failure, Target};
-use checker::verdict::Guarantee;
+use scenarios::bugs;
 use scenarios::plan::{Plan, StoreKind};
 
-use crate::Report;
+use crate::{Report, focus};
 
 pub(crate) const RERUN_CAVEAT: &str = "The same plan gives the same requests and faults at the same \
     planned times, but real processes interleave differently each time: a single attempt may not \
     reproduce this result.";
 
 /// The command that repeats the plan in `source`. If the store needs consent, the reader has to name it.
-#[doc(hidden)]
 pub fn reproduce_from(source: &str, plan: &Plan) -> String {
     reproduce_elsewhere(source, plan) + &known_flag()
 }
 
 /// Like [`reproduce_from`], for a reader who has no other file from this machine.
-#[doc(hidden)]
 pub fn reproduce_elsewhere(source: &str, plan: &Plan) -> String {
     let needs_store = plan.needs_consent().contains(&plan.store.spec.as_str())
         && plan.store.kind == StoreKind::Etcd;
@@ -29,10 +26,13 @@ pub fn reproduce_elsewhere(source: &str, plan: &Plan) -> String {
     format!("gauntlet reproduce {}{store}", quoted(source))
 }
 
+/// The name of a run's copy of the `--known` file.
+pub const KNOWN_FILE: &str = "known-bugs.toml";
+
 /// This process's `--known` flag after a space, or nothing. Without it, a rerun takes the user's known bugs for new ones.
-pub(crate) fn known_flag() -> String {
+fn known_flag() -> String {
     let flag = |file| format!(" --known={}", quoted(file));
-    scenarios::bugs::users_file().map(flag).unwrap_or_default()
+    bugs::users_file().map(flag).unwrap_or_default()
 }
 
 pub(crate) fn reproduce(report: &Report<'_>) -> String {
@@ -57,11 +57,14 @@ fn replay(dir: &str, plan: &Plan, store: &str) -> String {
     if let Some(planted) = &plan.planted {
         command += &format!(" --bug {}", quoted(&planted.issue));
     }
+    // Unlike `reproduce`, a replay does not read the run's copy by itself.
+    if bugs::users_file().is_none() && !bugs::added_entries().is_empty() {
+        command += &format!(" --known={}", quoted(&format!("{dir}/{KNOWN_FILE}")));
+    }
     command + &known_flag()
 }
 
 /// The complete command that repeats the run in `dir`. Use it only for a plan that the user has already run.
-#[doc(hidden)]
 pub fn reproduce_trusted(dir: &str, plan: &Plan) -> String {
     if !plan.is_hunt() {
         return format!("gauntlet reproduce {}{}", quoted(dir), rerun_flags(plan));
@@ -72,14 +75,8 @@ pub fn reproduce_trusted(dir: &str, plan: &Plan) -> String {
     words.join(" ")
 }
 
-/// The flags with which `reproduce` and `shrink` execute all of a plan, and judge it as this process does. Each begins
-/// with a space.
-#[doc(hidden)]
+/// The flags with which `reproduce` and `shrink` execute all of a plan. Each begins with a space.
 pub fn rerun_flags(plan: &Plan) -> String {
-    consent_flags(plan) + &known_flag()
-}
-
-fn consent_flags(plan: &Plan) -> String {
     let store = plan.tested_store();
     let mut texts = plan.needs_consent();
     if store.kind != StoreKind::Etcd || !texts.contains(&store.spec.as_str()) {
@@ -90,30 +87,15 @@ fn consent_flags(plan: &Plan) -> String {
     format!(" --store {}{}", quoted(&store.spec), allow_flags(&texts))
 }
 
-#[doc(hidden)]
 pub fn allow_flags(texts: &[&str]) -> String {
     let flag = |text: &&str| format!(" --allow-command {}", printable(&quoted(text)));
     texts.iter().map(flag).collect()
 }
 
 /// Whether the run has a bad crash state that `reproduce` can restart. A new run would leave other states.
-#[doc(hidden)]
 pub fn restarts_kept_state(report: Report<'_>) -> bool {
-    let windows = report.run.crash_states().map(|record| &record.windows);
-    let failures: Vec<_> = Failure::each(report.judgement)
-        .map(|(failure, _)| failure)
-        .collect();
-    windows.into_iter().flatten().any(|window| window.is_kept) && are_of_crash_states(&failures)
-}
-
-/// Whether the failures to reproduce are all bad crash states. Known bugs count only if no failure is new.
-#[doc(hidden)]
-pub fn are_of_crash_states(failures: &[Failure]) -> bool {
-    let wanted = Target::new(failures, Vec::new()).wanted;
-    !wanted.is_empty()
-        && wanted
-            .iter()
-            .all(|failure| failure.guarantee == Some(Guarantee::Recovers))
+    let record = report.run.crash_states();
+    record.is_some_and(|record| focus::kept_window(report.judgement, record).is_some())
 }
 
 /// The command for a stored run. If possible it regenerates the plan from its seed, and so needs no files. `None` if
@@ -158,7 +140,8 @@ pub fn typed(plan: &Plan) -> String {
     let flags = flags.iter().map(String::as_str);
     words.extend(flags.filter(|flag| lacks.is_empty() || !flag.starts_with("--without")));
     words.extend((lacks.len() > "--without=".len()).then_some(lacks.as_str()));
-    words.extend(["--seed", &plan.seed]);
+    let seed = plan.seed.to_string();
+    words.extend(["--seed", &seed]);
     let has_known = words.iter().any(|word| word.starts_with("--known="));
     let command = words.into_iter().map(quoted).collect::<Vec<_>>().join(" ");
     if has_known {
@@ -187,21 +170,6 @@ mod tests {
         assert_eq!(quoted("runs/a/b-1"), "runs/a/b-1");
         assert_eq!(quoted("it's $HOME"), r"'it'\''s $HOME'");
         assert_eq!(quoted(""), "''");
-    }
-
-    #[test]
-    fn a_kept_state_does_not_stand_for_another_failure() {
-        let failure = |guarantee, known: &[&str]| Failure {
-            guarantee: Some(guarantee),
-            known: known.iter().map(ToString::to_string).collect(),
-            ..Failure::default()
-        };
-        let [known_state, new_state] =
-            [&["#1"][..], &[]].map(|known| failure(Guarantee::Recovers, known));
-        let divergence = failure(Guarantee::Converges, &["#1"]);
-        assert!(are_of_crash_states(std::slice::from_ref(&known_state)));
-        assert!(are_of_crash_states(&[new_state, divergence.clone()]));
-        assert!(!are_of_crash_states(&[known_state, divergence]));
     }
 
     #[test]

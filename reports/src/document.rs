@@ -81,3 +81,10 @@ pub(crate) fn report(dir: &str) -> String {
     let names: Vec<_> = dir.split('/').map(url_encode).collect();
     format!("./{}/report.html", names.join("/"))
 }
+
+/// The absolute path at which `gauntlet serve` has the page of the job in `dir`.
+pub(crate) fn job_page(dir: &str) -> String {
+    let names = dir.split('/').filter(|name| !name.is_empty());
+    let dir: String = names.map(|name| url_encode(name) + "/").collect();
+    format!("/{dir}index.html")
+}

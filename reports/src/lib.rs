@@ -23,7 +23,10 @@
 //! let run = Run::of(&recorded, About::default());
 //!
 //! let report = Report { plan: &plan, run: &run, judgement: &judgement, dir };
-//! std::fs::write("report.html", reports::html(&report, &Story::of(&report)))?;
+//! let (files, sealed) = Default::default();
+//! let measurements = checker::measure::measure(report.run, &checker::measure::Totals::default());
+//! let page = reports::html(&report, &Story::of(&report), &files, &measurements, &sealed);
+//! std::fs::write("report.html", page)?;
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
@@ -31,7 +34,6 @@
 //! store cannot inject markup. It also embeds the plan: [`plan_in`] extracts it, and `gauntlet reproduce` runs it.
 #![forbid(unsafe_code)]
 
-#[doc(hidden)]
 pub mod artifact;
 pub mod browse;
 mod carried;
@@ -43,7 +45,6 @@ mod document;
 mod explorer;
 mod faults;
 mod figure;
-#[doc(hidden)]
 pub mod imported;
 pub mod inspection;
 mod long_run;
@@ -52,7 +53,6 @@ mod members;
 mod not_checked;
 mod page;
 mod recorded;
-#[doc(hidden)]
 pub mod rows;
 mod story;
 pub mod suite;
@@ -62,10 +62,10 @@ mod text;
 mod witness;
 
 pub use carried::{embed_target, plan_in, shown_in, target_in, verdict_in};
-pub use clock::{grouped, moment};
+pub use clock::grouped;
 pub use commands::{
-    allow_flags, are_of_crash_states, quoted, reproduce_elsewhere, reproduce_from,
-    reproduce_trusted, rerun_flags, restarts_kept_state, typed,
+    KNOWN_FILE, allow_flags, quoted, reproduce_elsewhere, reproduce_from, reproduce_trusted,
+    rerun_flags, restarts_kept_state, typed,
 };
 pub use crash_states::kept_state_commands;
 pub use faults::NO_EFFECT;
@@ -75,19 +75,17 @@ pub use member_files::{
     LogEntry, LogEvent, LogLevel, MemberFiles, RaftEntry, StackFrame, StackGroup,
 };
 pub use not_checked::{not_checked, stale_anchors};
-pub use page::{PAGE_BYTES_MAX, html, html_with, html_with_segments};
-#[doc(hidden)]
+pub use page::{PAGE_BYTES_MAX, html};
 pub use story::focus;
 pub use story::{
     Bug, Context, ContextEvent, Crash, CrashKind, FailedStep, Guarantees, Landing, Operation, Part,
     Proof, RaftState, RaftStates, Relevance, Request, Role, Story, Transfer, Trigger, store_of,
 };
-#[doc(hidden)]
-pub use story::{DatabaseEvidence, WrongWrite, is_divergence};
+pub use story::{DatabaseEvidence, WrongWrite};
 pub use terminal::{
     detailed_text, steps_text, terminal_text, terminal_text_before, violation_text,
 };
-pub use text::{Text, fit_list, wrap, wrap_words};
+pub use text::{Text, fit_list, wrap_words};
 pub use witness::{checks_text, witness_text};
 
 use checker::history::words::printable;

@@ -1,9 +1,9 @@
 //! What a report knows of a long run besides the segment that it shows.
 
 use checker::history::Phase;
+use checker::measure::SegmentSummary;
 use checker::run::Run;
 use checker::verdict::{Judgement, Verdict};
-use measure::SegmentSummary;
 use scenarios::plan::Plan;
 
 use crate::{Report, Story, clock, faults};
@@ -32,14 +32,14 @@ pub fn summarize_segment(plan: &Plan, run: &Run<'_>, own: &Judgement) -> Segment
     SegmentSummary::of(
         run,
         own,
-        faults::count_landed_since(&spans, measure::segment_start(run)),
+        faults::count_landed_since(&spans, checker::measure::segment_start(run)),
     )
 }
 
 impl Story {
     /// Extends the summary of a segment to the run up to that segment's end.
     pub fn add_segments(&mut self, report: &Report<'_>, sealed: &SealedSegments) {
-        let Some(number) = measure::segment_number(report.run) else {
+        let Some(number) = checker::measure::segment_number(report.run) else {
             return;
         };
         let earlier = sealed.before(number);
@@ -54,7 +54,7 @@ impl Story {
         if matches!(self.verdict, Verdict::Holds | Verdict::Violated) || number == 1 {
             return;
         }
-        let start = clock::moment(measure::segment_start(report.run));
+        let start = clock::moment(checker::measure::segment_start(report.run));
         let held = earlier
             .iter()
             .filter(|summary| summary.verdict == Verdict::Holds)

@@ -79,7 +79,6 @@ impl LogLevel {
 /// A change of a member's state that a log entry reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum LogEvent {
     SnapshotSaved,
     SnapshotSent,

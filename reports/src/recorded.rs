@@ -53,8 +53,8 @@ impl<'a> Recorded<'a> {
             notes: Vec::new(),
             effects: Vec::new(),
             members: Vec::new(),
-            segment: measure::segment_number(run),
-            start: measure::segment_start(run),
+            segment: checker::measure::segment_number(run),
+            start: checker::measure::segment_start(run),
             end: 0,
             import: None,
             has_times: true,
@@ -74,6 +74,7 @@ impl<'a> Recorded<'a> {
         recorded.end = recorded.last_moment();
         let healed = run.phase_at(Phase::Heal).unwrap_or(recorded.end);
         recorded.faults = crate::faults::spans(Some(report.plan), run.steps(), healed);
+        crate::faults::mark_interrupted(&mut recorded.faults, run);
         recorded.members = recorded.member_names();
         recorded
     }

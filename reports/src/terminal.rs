@@ -24,6 +24,8 @@ pub(crate) struct Limits {
     context_rows: usize,
     has_raft_table: bool,
     has_blank_lines: bool,
+    /// Whether to name the faults around a violation.
+    has_faults: bool,
     crash_sentences: usize,
     /// The lines of the paragraph below the headline.
     about_lines: usize,
@@ -37,13 +39,14 @@ impl Limits {
         context_rows: 2,
         has_raft_table: true,
         has_blank_lines: true,
+        has_faults: true,
         crash_sentences: CRASH_SENTENCES_MAX,
         about_lines: usize::MAX,
         lines: usize::MAX,
     };
 
     /// The ways to shorten a summary, in the order in which they are tried.
-    const CUTS: [fn(&mut Self); 9] = [
+    const CUTS: [fn(&mut Self); 10] = [
         |limits| limits.context_rows = 1,
         |limits| limits.has_raft_table = false,
         |limits| limits.has_blank_lines = false,
@@ -53,6 +56,7 @@ impl Limits {
         |limits| limits.crash_sentences = 1,
         |limits| limits.about_lines = 1,
         |limits| limits.lines = 2,
+        |limits| limits.has_faults = false,
     ];
 
     fn shorten(&self, paragraph: &str) -> String {
@@ -77,7 +81,6 @@ pub fn terminal_text<'s>(story: &'s Story, report: &str, again: &str) -> Text<'s
 }
 
 /// Like [`terminal_text`] without a command, and leaves room for the text that follows.
-#[doc(hidden)]
 pub fn terminal_text_before<'s>(story: &'s Story, report: &str, following: &str) -> Text<'s> {
     fit(
         story,
@@ -103,13 +106,11 @@ fn fit<'s>(story: &'s Story, report: &str, again: &str, rows_max: usize) -> Text
 }
 
 /// Like [`terminal_text`], with both proofs and the circumstances, however many rows they take.
-#[doc(hidden)]
 pub fn detailed_text<'s>(story: &'s Story, report: &str, again: &str) -> Text<'s> {
     render(story, report, again, &Limits::DETAILED)
 }
 
 /// What went wrong, for an issue: the detailed summary without the rows about the plan.
-#[doc(hidden)]
 pub fn violation_text(story: &Story) -> String {
     let mut text = Text::of(story, ISSUE_WIDTH);
     write_story(&mut text, story, &Limits::DETAILED);
@@ -137,7 +138,7 @@ fn render<'s>(story: &'s Story, report: &str, again: &str, limits: &Limits) -> T
     }
     match story.faults_line() {
         Some(line) if is_pass => text.row("Faults", &line),
-        Some(line) if !story.guarantees.violated.is_empty() => {
+        Some(line) if limits.has_faults && !story.guarantees.violated.is_empty() => {
             text.row(story.faults_label(), &limits.shorten(&line))
         }
         _ => {}
@@ -175,7 +176,6 @@ fn render<'s>(story: &'s Story, report: &str, again: &str, limits: &Limits) -> T
 }
 
 /// Renders where a run's crashes landed and which step failed, for a run whose summary is not printed.
-#[doc(hidden)]
 pub fn steps_text(story: &Story) -> Text<'_> {
     let mut text = Text::of(story, TERMINAL);
     write_steps(&mut text, story, &Limits::DETAILED);

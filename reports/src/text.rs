@@ -3,6 +3,9 @@
 use std::fmt::Write as _;
 
 use checker::history::words::printable;
+use comfy_table::{ColumnConstraint, ContentArrangement, Table, Width, presets};
+use textwrap::core::Word;
+use textwrap::{Options, WordSeparator, WordSplitter};
 
 use crate::{Part, Story};
 
@@ -12,6 +15,10 @@ const LINES_MAX: usize = 6;
 const SUMMARY_LINES_MAX: usize = 12;
 /// The width of a row's label, after an indent of two spaces.
 const LABEL_WIDTH: usize = 13;
+/// The space before each column of a table.
+const GAP: u16 = 2;
+/// No column is wrapped to fewer characters, or to fewer than its head has.
+const COLUMN_WIDTH_MIN: u16 = 12;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TextStyle {
@@ -192,34 +199,29 @@ impl<'s> Text<'s> {
 
     /// Adds a table, indented by two spaces. The columns in `wrapping` share the width that the others leave.
     pub(crate) fn table(&mut self, heads: &[&str], rows: &[Vec<String>], wrapping: &[usize]) {
-        const GAP: usize = 2;
-        let length = |text: &str| text.chars().count();
-        let heads: Vec<_> = heads.iter().map(|head| (*head).to_owned()).collect();
-        let all = || std::iter::once(&heads).chain(rows);
-        let widest = |column: usize| all().map(|row| length(&row[column])).max().unwrap_or(0);
-        let mut widths: Vec<_> = (0..heads.len()).map(widest).collect();
-        while widths.iter().map(|width| width + GAP).sum::<usize>() > self.width {
-            let wide = |column: &&usize| widths[**column] > length(&heads[**column]).max(12);
-            let widest = wrapping.iter().filter(wide);
-            match widest.max_by_key(|column| widths[**column]) {
-                Some(column) => widths[*column] -= 1,
-                None => break,
-            }
+        let mut table = Table::new();
+        table
+            .load_style(presets::NOTHING)
+            .set_content_arrangement(ContentArrangement::Dynamic)
+            .set_width(u16::try_from(self.width).unwrap_or(u16::MAX))
+            .add_row(heads)
+            .add_rows(
+                rows.iter()
+                    .map(|row| row.iter().map(|cell| printable(cell))),
+            );
+        let widths = table.column_max_content_widths();
+        for (column, width) in table.column_iter_mut().zip(widths) {
+            let head = u16::try_from(heads[column.index].len()).unwrap_or(u16::MAX);
+            let least = head.max(COLUMN_WIDTH_MIN);
+            let constraint = if wrapping.contains(&column.index) && width > least {
+                ColumnConstraint::LowerBoundary(Width::Fixed(least.saturating_add(GAP)))
+            } else {
+                ColumnConstraint::ContentWidth
+            };
+            column.set_padding((GAP, 0)).set_constraint(constraint);
         }
-        for row in all() {
-            let cells: Vec<_> = row
-                .iter()
-                .zip(&widths)
-                .map(|(cell, width)| wrap(cell, *width))
-                .collect();
-            for place in 0..cells.iter().map(Vec::len).max().unwrap_or(0) {
-                let mut line = String::new();
-                for (lines, width) in cells.iter().zip(&widths) {
-                    let cell = lines.get(place).map_or("", String::as_str);
-                    let _ = write!(line, "  {cell:width$}");
-                }
-                self.line(line.trim_end());
-            }
+        for line in table.lines() {
+            self.line(line.trim_end());
         }
     }
 
@@ -265,7 +267,6 @@ fn pad_label(label: &str) -> String {
 
 /// Joins items of the form `what (why)`. If they exceed `width`, it omits the reasons, and then counts the last items
 /// instead of naming them. The first item is always named.
-#[doc(hidden)]
 pub fn fit_list(items: &[String], width: usize) -> String {
     let fits = |line: &str| line.chars().count() <= width;
     let whole = items.join("; ");
@@ -287,40 +288,35 @@ pub fn fit_list(items: &[String], width: usize) -> String {
 }
 
 /// Splits text at spaces, except between a number and its unit.
-fn split_words(text: &str) -> Vec<String> {
-    let mut words: Vec<String> = Vec::new();
+fn split_words(text: &str) -> Box<dyn Iterator<Item = Word<'_>> + '_> {
+    let mut starts = vec![0];
+    let mut at = 0;
     for word in text.split(' ') {
-        let is_unit = matches!(word.trim_end_matches(['.', ',', ')']), "s" | "ms" | "%");
-        match words.last_mut() {
-            Some(last) if is_unit && last.ends_with(|char: char| char.is_ascii_digit()) => {
-                *last += &format!(" {word}");
-            }
-            _ => words.push(word.to_owned()),
+        let is_unit = matches!(word.trim_end_matches(['.', ',', ')']), "s" | "ms" | "%")
+            && text[..at]
+                .trim_end()
+                .ends_with(|char: char| char.is_ascii_digit());
+        if at > 0 && !word.is_empty() && !is_unit {
+            starts.push(at);
         }
+        at += word.len() + 1;
     }
-    words
+    starts.push(text.len());
+    let words: Vec<_> = starts
+        .windows(2)
+        .map(|ends| Word::from(&text[ends[0]..ends[1]]))
+        .collect();
+    Box::new(words.into_iter())
 }
 
 /// Wraps text at spaces. A word that is longer than a line stays whole, since it may be a path or a URL.
-#[doc(hidden)]
 pub fn wrap_words(text: &str, width: usize) -> Vec<String> {
-    let mut lines = Vec::new();
-    let mut line = String::new();
-    let mut used = 0;
-    for word in split_words(text) {
-        let length = word.chars().count();
-        if used > 0 && used + 1 + length <= width {
-            line.push(' ');
-            used += 1;
-        } else if used > 0 {
-            lines.push(std::mem::take(&mut line));
-            used = 0;
-        }
-        line.push_str(&word);
-        used += length;
-    }
-    lines.push(line);
-    lines
+    let options = Options::new(width)
+        .word_separator(WordSeparator::Custom(split_words))
+        .word_splitter(WordSplitter::NoHyphenation)
+        .break_words(false);
+    let lines = textwrap::wrap(text.trim_start_matches(' '), options);
+    lines.into_iter().map(String::from).collect()
 }
 
 /// Cuts `text` so that it wraps to at most `lines` lines: after a sentence if possible, and otherwise after a word.
@@ -336,20 +332,6 @@ pub(crate) fn shorten(text: &str, width: usize, lines: usize) -> String {
         Some(end) => start[..=end].to_owned(),
         None => start + "…",
     }
-}
-
-/// Wraps text at spaces, and splits words that are longer than a line, as the cells of a table need.
-pub fn wrap(text: &str, width: usize) -> Vec<String> {
-    let mut lines = Vec::new();
-    for line in wrap_words(text, width) {
-        let chars: Vec<char> = line.chars().collect();
-        if chars.len() > width {
-            lines.extend(chars.chunks(width.max(1)).map(String::from_iter));
-        } else {
-            lines.push(line);
-        }
-    }
-    lines
 }
 
 #[cfg(test)]
@@ -380,9 +362,11 @@ mod tests {
     }
 
     #[test]
-    fn a_word_longer_than_the_line_is_broken() {
-        assert_eq!(wrap("ab cdefgh", 4), ["ab", "cdef", "gh"]);
-        assert_eq!(wrap("", 4), [""]);
+    fn wide_characters_take_two_columns() {
+        assert_eq!(wrap_words("鍵鍵 ab", 6), ["鍵鍵", "ab"]);
+        let mut text = Text::new(20);
+        text.table(&["key", "n"], &[vec!["鍵鍵".into(), "1".into()]], &[]);
+        assert_eq!(text.text(false), "  key   n\n  鍵鍵  1\n");
     }
 
     #[test]

@@ -25,6 +25,7 @@ fn run(number: u64, scenario: &str, release: &str, outcome: Outcome) -> Entry {
             .then(|| "#14685".into())
             .into_iter()
             .collect(),
+        not_covered: Vec::new(),
         took_ms: 4_200,
     }
 }
@@ -54,11 +55,21 @@ fn runs_are_listed_with_how_often_each_scenario_violated_a_guarantee() {
     runs[0].outcome = None;
     runs[0].judged = false;
     let runs: Vec<_> = runs.iter().collect();
-    let all = list(&runs, &[], &Search::default(), "runs", false);
+    let all = list(&runs, &[], &[], &Search::default(), "runs", false);
     insta::assert_snapshot!("list", body(&all));
     let search = |text: &str| {
         let text = text.to_owned();
-        let page = list(&runs, &[], &Search { text, page: 0 }, "runs", false);
+        let page = list(
+            &runs,
+            &[],
+            &[],
+            &Search {
+                text,
+                ..Search::default()
+            },
+            "runs",
+            false,
+        );
         page.matches(r#"class="of""#).count()
     };
     assert_eq!(search("defrag 3.5.1"), 2);
@@ -66,6 +77,20 @@ fn runs_are_listed_with_how_often_each_scenario_violated_a_guarantee() {
     assert_eq!(search(r#""defrag-crash" "etcd 3.5.1""#), 2);
     assert_eq!(search(r#""defrag""#), 0);
     assert_eq!(search("running"), 1);
+    for (text, expected) in [
+        ("failed", 2),
+        ("passed", 2),
+        ("new violations", 1),
+        ("only known bugs", 1),
+        ("etcd@3.5.1", 2),
+        ("defrag-crash --store etcd@3.5.1 --seed 8", 1),
+        ("defrag-crash on etcd 3.5.1", 2),
+        (r#""etcd@3.5.1""#, 2),
+        (r#""Data from  m1""#, 2),
+        (r#""from data""#, 0),
+    ] {
+        assert_eq!(search(text), expected, "{text}");
+    }
 }
 
 #[test]
@@ -103,10 +128,12 @@ fn markup_in_names_is_escaped() {
     }
     run.dir = Some(format!("{hostile}/1"));
     run.bugs = vec![hostile.into()];
+    run.not_covered = vec![hostile.into()];
     let side = Side {
         run: &run,
         judgement: None,
         plan: None,
+        job: Some(hostile),
     };
     let find = Find {
         title: hostile.into(),
@@ -123,13 +150,13 @@ fn markup_in_names_is_escaped() {
     };
     let search = Search {
         text: hostile.into(),
-        page: 0,
+        ..Search::default()
     };
     for page in [
-        list(&[&run], &[hunt], &Search::default(), hostile, false),
-        list(&[&run], &[], &search, hostile, false),
+        list(&[&run], &[hunt], &[], &Search::default(), hostile, false),
+        list(&[&run], &[], &[], &search, hostile, false),
         pair([side, side]),
-        reports::browse::refusal(hostile),
+        reports::browse::refusal(hostile, Some(hostile)),
     ] {
         assert_eq!(page.matches("<script").count(), 1, "{page}");
         assert!(
@@ -158,7 +185,7 @@ fn hunt_is_listed_with_its_findings() {
         ],
     };
     let search = Search::default();
-    let page = list(&[], &[hunt], &search, "runs", false);
+    let page = list(&[], &[hunt], &[], &search, "runs", false);
     insta::assert_snapshot!("hunts", body(&page));
 }
 
@@ -171,8 +198,9 @@ fn long_run_lists_are_paginated() {
     let last = Search {
         text: "steady".into(),
         page: 99,
+        ..Search::default()
     };
-    let page = list(&runs, &[], &last, "runs", true);
+    let page = list(&runs, &[], &[], &last, "runs", true);
     assert!(page.len() < 100_000, "{}", page.len());
     assert!(page.contains("9,901 to 10,000 of 10,000"), "{page}");
     assert!(page.contains("Newer") && !page.contains(">Older<"));
@@ -186,7 +214,14 @@ fn the_list_opens_on_one_line_for_each_failure() {
         run(2, "fails", "3.5.1", Outcome::New),
         run(1, "fails", "3.5.1", Outcome::New),
     ];
-    let page = list(&runs.each_ref(), &[], &Search::default(), "runs", false);
+    let page = list(
+        &runs.each_ref(),
+        &[],
+        &[],
+        &Search::default(),
+        "runs",
+        false,
+    );
     let first = page.split("<section").nth(1).unwrap();
     let scenarios: Vec<_> = first.split("<b>").skip(1).map(|line| &line[..5]).collect();
     assert_eq!(scenarios, ["fails", "known"]);

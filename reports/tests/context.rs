@@ -46,7 +46,7 @@ fn report_with(
         ..MemberFiles::default()
     };
     let story = Story::with_files(&report, &files, databases);
-    let page = reports::html(&report, &story);
+    let page = crate::synthetic::page(&report, &story, &Default::default());
     (story, page)
 }
 
@@ -319,7 +319,7 @@ fn a_run_that_passes_has_no_context() {
 #[test]
 fn a_shrunk_plan_asks_for_no_consent() {
     let mut made = synthetic::defrag_crash();
-    made.plan.drawn.push(("shrunk".into(), "yes".into()));
+    made.plan.shrunk = true;
     assert!(!made.html().contains("The plan names"));
 }
 

@@ -120,7 +120,7 @@ fn assert_says(made: &Made, expected: &str) -> Story {
     let terminal = reports::terminal_text(&story, "", "").text(false);
     let words: Vec<_> = terminal.split_whitespace().collect();
     assert!(words.join(" ").contains(expected), "{expected}: {terminal}");
-    let page = reports::html(&report, &story);
+    let page = crate::synthetic::page(&report, &story, &Default::default());
     assert!(
         page.split("id=\"figure-head\"")
             .next()

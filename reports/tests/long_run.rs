@@ -1,9 +1,9 @@
 //! The report of a run with many segments.
 
+use checker::measure::{MemberUsage, SegmentSummary};
 use checker::run::{About, Run};
 use checker::segments::Carryover;
 use checker::verdict::Verdict;
-use measure::{MemberUsage, SegmentSummary};
 use reports::{MemberFiles, Report, SealedSegments, Story};
 
 use crate::pages::figure;
@@ -49,11 +49,11 @@ fn report_after(made: &Made, count: u32, member: fn(u32) -> String) -> (Story, S
     };
     let mut story = Story::of(&report);
     story.add_segments(&report, &sealed);
-    let page = reports::html_with_segments(
+    let page = reports::html(
         &report,
         &story,
         &MemberFiles::default(),
-        &measure::measure(&run),
+        &checker::measure::measure(&run, &checker::measure::Totals::default()),
         &sealed,
     );
     (story, page)

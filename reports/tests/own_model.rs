@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use checker::generic::models::{KeyValue, KeyValueOp, Queue, QueueOp};
-use checker::generic::{Annotation, Model, Operation, Options, Verdict, check};
 use flate2::read::GzDecoder;
+use linearizability::models::{KeyValue, KeyValueOp, Queue, QueueOp};
+use linearizability::{Annotation, Model, Operation, Options, Verdict, check};
 use serde_json::{Value, json};
 
 fn op<Op>(op: Op, call: u64, ret: u64) -> Operation<Op> {

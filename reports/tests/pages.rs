@@ -78,7 +78,7 @@ fn the_overview_has_the_operation_and_its_crash_and_blames_no_member_in_a_pass()
     let steps = overview["steps"].as_array().unwrap();
     let step = steps
         .iter()
-        .find(|step| step["label"] == "defragment")
+        .find(|step| step["label"] == "defragment (interrupted)")
         .unwrap();
     assert_eq!(crash["member"], "m2");
     assert!(step["from"].as_u64() < crash["at"].as_u64(), "{overview}");

@@ -456,8 +456,7 @@ fn every_summary_says_what_was_not_checked() {
     suite.cells[1].runs[0].not_checked = vec!["watch (inconclusive)".into()];
     suite.cells[2].runs[0].unchecked_limits = true;
     let job = reports::browse::Job::of_suite(&suite, None);
-    let served =
-        reports::browse::list_with_jobs(&[], &[], &[&job], &Default::default(), "runs", false);
+    let served = reports::browse::list(&[], &[], &[&job], &Default::default(), "runs", false);
     assert!(text(&suite, "runs").contains("Not covered  power-loss; parts of 3 scenarios"));
     for summary in [html(&suite), github::summary(&suite), junit(&suite), served] {
         for note in [

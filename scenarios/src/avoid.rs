@@ -3,14 +3,11 @@
 use serde::Deserialize;
 
 use crate::bugs::{self, Bug};
-use crate::plan::{Act, Action, Event, Plan, Step, StorePin};
+use crate::plan::{Act, Action, Event, Note, Omission, Plan, Step, StorePin};
 use crate::stores::Feature;
 
 /// The environment variable that enables etcd's own assertions.
 pub(crate) const VERIFY: &str = "ETCD_VERIFY";
-
-/// The key in [`Plan::drawn`] that lists the bug triggers that the run avoids.
-const AVOIDED: &str = "avoided";
 
 /// The maximum for `lease_free_digits`, the setting that keeps some keys free of leases so that keys-only reads of them
 /// avoid a known bug. With a value of 5, keys whose number starts with a digit from 0 to 4 never get a lease.
@@ -95,18 +92,7 @@ impl Plan {
 
     /// Alternates with the seed. The scenarios of a suite share their seeds, so the name decides which seeds are odd.
     fn has_odd_turn(&self) -> bool {
-        let seed: u64 = self.seed.parse().unwrap_or_default();
-        (failpoints::fnv1a(self.scenario.as_bytes()) ^ seed) % 2 == 1
-    }
-
-    /// The triggers that the run avoids, each with its bug: `keys-only reads of … (etcd #1)`.
-    pub fn avoided(&self) -> Vec<&str> {
-        self.notes(AVOIDED)
-    }
-
-    pub(crate) fn notes(&self, name: &str) -> Vec<&str> {
-        let notes = self.drawn.iter().filter(|(key, _)| key == name);
-        notes.map(|(_, value)| value.as_str()).collect()
+        (failpoints::fnv1a(self.scenario.as_bytes()) ^ self.seed) % 2 == 1
     }
 
     /// Returns whether the run must avoid this bug trigger, and if so records that in the plan.
@@ -121,7 +107,7 @@ impl Plan {
         }
         let names: Vec<_> = bugs.iter().map(|bug| bug.name()).collect();
         let note = format!("{} ({})", trigger.description(), names.join(", "));
-        self.drawn.push((AVOIDED.into(), note));
+        self.notes.push(Note::Omitted(Omission::Trigger, note));
         true
     }
 
@@ -158,7 +144,7 @@ impl Plan {
 
 #[cfg(test)]
 mod tests {
-    use crate::plan::Plan;
+    use crate::plan::{Omission, Plan};
     use crate::{Overrides, Scenario, find, plan};
 
     fn pinned(scenario: &Scenario, version: &str) -> Plan {
@@ -179,14 +165,14 @@ mod tests {
         let affected = pinned(&steady, "3.7.4");
         assert_eq!(affected.traffic.profile.lease_free_digits, Some(5));
         assert_eq!(
-            affected.avoided(),
+            affected.omissions(Omission::Trigger),
             ["keys-only reads of keys that have a lease (etcd #22209)"]
         );
         let stored = Plan::from_toml("plan.toml", &affected.to_toml()).unwrap();
         assert_eq!(stored, affected);
         let unaffected = pinned(&steady, "3.6.17");
         assert_eq!(unaffected.traffic.profile.lease_free_digits, None);
-        assert!(unaffected.avoided().is_empty());
+        assert!(unaffected.omissions(Omission::Trigger).is_empty());
     }
 
     #[test]
@@ -198,7 +184,11 @@ mod tests {
         ] {
             let plan = pinned(&scenario, "3.7.4");
             assert_eq!(plan.traffic.profile.lease_free_digits, None);
-            assert!(plan.avoided().is_empty(), "{}", scenario.text);
+            assert!(
+                plan.omissions(Omission::Trigger).is_empty(),
+                "{}",
+                scenario.text
+            );
         }
     }
 
@@ -274,7 +264,7 @@ mod tests {
             plan.store.kind = crate::plan::StoreKind::Command;
             plan.store.without = vec![feature.into()];
             plan.avoid_known_bugs();
-            plan.avoided().len()
+            plan.omissions(Omission::Trigger).len()
         };
         assert_eq!((avoided("keys-only-lease"), avoided("auth")), (1, 0));
     }

@@ -46,8 +46,7 @@ impl Plan {
     /// Whether the `gauntlet run` command that regenerates this plan is safe to paste into a shell: nothing in it needs
     /// the user's consent. False for a shrunk plan, which no command regenerates.
     pub fn is_plain(&self) -> bool {
-        let shrunk = self.drawn.iter().any(|(name, _)| name == "shrunk");
-        !shrunk
+        !self.shrunk
             && self.needs_consent().is_empty()
             && self.typed.iter().all(|word| is_harmless(word))
     }

@@ -56,7 +56,6 @@ const CHANGES_OF_RIGHTS: [&str; 6] = [
 ];
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct CustomCall {
     /// The gRPC method, such as `KV/Put`.
     pub method: String,
@@ -146,7 +145,6 @@ impl Plan {
     }
 
     /// Whether a step's own request changes what this user, or its role of the same name, may do.
-    #[doc(hidden)]
     pub fn alters_account(&self, user: &str) -> bool {
         self.effective_calls()
             .filter(|call| CHANGES_OF_RIGHTS.contains(&call.method.as_str()))

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use crate::bounds::FieldBounds;
 use crate::draw::{Dist, Unit};
-use crate::error::{At, Flaw, Place, Problem};
+use crate::error::{At, Flaw, Place};
+use crate::notes::Note;
 use crate::steps::TargetScope;
 use crate::stream::Stream;
 
@@ -13,7 +14,7 @@ use crate::stream::Stream;
 pub(crate) struct Draft {
     pub(crate) seed: u64,
     pub(crate) stream: Stream,
-    pub(crate) drawn: Vec<(String, String)>,
+    pub(crate) notes: Vec<Note>,
     /// The bounds of the numbers that have been read. `None` if no `--set` needs them.
     pub(crate) bounds: Option<Vec<FieldBounds>>,
     pub(crate) cast: TargetScope,
@@ -35,8 +36,6 @@ pub(crate) struct Draft {
     pub(crate) incomplete: Vec<(usize, bool)>,
     /// The sections that could not be read.
     pub(crate) invalid_parts: Vec<At>,
-    /// A warning about an obsolete field that was ignored.
-    pub(crate) passed_over: Option<Problem>,
     /// The byte offset and message of each warning about a step's field that has no effect.
     pub(crate) warnings: Vec<(usize, String)>,
     /// The span in the file of each part of the plan, and its label in error messages.
@@ -48,7 +47,7 @@ impl Draft {
         Self {
             seed,
             stream: Stream::new(seed, "cluster"),
-            drawn: Vec::new(),
+            notes: Vec::new(),
             bounds: None,
             cast: TargetScope::default(),
             step: 0,
@@ -61,7 +60,6 @@ impl Draft {
             flaws: Vec::new(),
             incomplete: Vec::new(),
             invalid_parts: Vec::new(),
-            passed_over: None,
             warnings: Vec::new(),
             origins: Vec::new(),
         }
@@ -103,11 +101,11 @@ impl Draft {
     }
 
     pub(crate) fn note(&mut self, path: impl Into<String>, value: impl Into<String>) {
-        self.drawn.push((path.into(), value.into()));
+        self.notes.push(Note::chosen(path, value));
     }
 
     pub(crate) fn note_first(&mut self, path: &str, value: String) {
-        self.drawn.insert(0, (path.to_owned(), value));
+        self.notes.insert(0, Note::chosen(path, value));
     }
 
     pub(crate) fn origin(&mut self, at: At, place: Place, label: &str) {

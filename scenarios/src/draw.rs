@@ -89,7 +89,7 @@ impl Unit {
         }
     }
 
-    /// What a field's name in the plan adds to its name in the file.
+    /// The suffix that a field's name has in the plan, but not in the file.
     pub(crate) fn suffix(self) -> &'static str {
         match self {
             Self::Count => "",
@@ -206,7 +206,7 @@ mod tests {
         assert!(too_long.ends_with("at most 50 years"), "{too_long}");
         assert_eq!(Unit::Micros.parse("1h"), Ok(Dist::Fixed(HOUR)));
         assert_eq!(
-            Unit::Micros.parse(".5..1 h"),
+            Unit::Micros.parse("0.5..1 h"),
             Ok(Dist::Range(HOUR / 2, HOUR))
         );
         assert_eq!(Unit::Micros.parse("250ms"), Ok(Dist::Fixed(250_000)));

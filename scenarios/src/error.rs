@@ -5,7 +5,6 @@ use std::ops::Range;
 
 /// An error in loading a scenario or generating a plan. All are usage errors (exit 64).
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     #[error("{}", lines(file, problems))]
     File {

@@ -9,8 +9,8 @@
 //! let scenario = find("defrag-crash")?;
 //! let plan = plan(&scenario, 42, &Overrides::default())?;
 //! assert_eq!(plan.steps[1].action.name(), "defragment");
-//! for (name, value) in &plan.drawn {
-//!     println!("{name} {value}");
+//! for note in &plan.notes {
+//!     println!("{} {}", note.name(), note.text());
 //! }
 //!
 //! let expected = plan.expectation(&"3.5.1".parse()?).expect("a row for every version");
@@ -28,7 +28,7 @@
 //! 1. [`library()`] and [`find`]: the built-in scenarios, and files by path.
 //! 2. [`Scenario::parse`]: parses a file and collects every problem with its line and column ([`Error::File`]). It
 //!    also checks the plans of several seeds, to find problems that only some samples cause.
-//! 3. [`plan()`]: parses the text again, samples each random field, and records it in [`plan::Plan::drawn`]. Each
+//! 3. [`plan()`]: parses the text again, samples each random field, and records it in [`plan::Plan::notes`]. Each
 //!    component has its own [`stream::Stream`] (`cluster`, `steps`, `traffic`, `client/3`), so a change in one does
 //!    not affect the others.
 //! 4. [`Overrides`]: changes from the command line. They apply after sampling, so other values stay the same.
@@ -86,18 +86,17 @@ mod looped;
 pub mod models;
 mod more_rounds;
 mod names;
-#[doc(hidden)]
+mod notes;
+mod origin;
 pub mod overlaps;
 mod overrides;
 pub mod plan;
 mod planner;
-#[doc(hidden)]
 pub mod recovery;
 mod releases;
 mod scenario;
 pub mod schema;
 mod smaller;
-#[doc(hidden)]
 pub mod smoke;
 mod steps;
 pub mod stores;
@@ -117,20 +116,16 @@ pub use avoid::Trigger;
 pub use clients::{client_scenarios, parse_action};
 pub use compose::{CRASH_STATES, Composed, Row, combination, compose_with, rows};
 pub use compose::{compose, with_function_kill};
-#[doc(hidden)]
 pub use compose::{storms, swarm};
-#[doc(hidden)]
 pub use consent::is_release;
 pub use error::{Error, Problem};
 pub use expect::{Comparison, Subject, expectation};
 pub use library::{SLOW, find, large_scenarios, library};
-#[doc(hidden)]
 pub use locate::Mistake;
-#[doc(hidden)]
 pub use names::{nearest, suggest};
+pub use origin::ScenarioOrigin;
 pub use planner::{plan, refuse_step};
 pub use scenario::{Overrides, Scenario};
-#[doc(hidden)]
 pub use steps::vocabulary::GROUPS as TOPICS;
 pub use survey::SURVEYS;
 pub use traffic::{PROFILES, profile};

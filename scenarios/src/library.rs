@@ -8,6 +8,7 @@ use crate::combination::Combination;
 use crate::compose::storms;
 use crate::error::Error;
 use crate::names::{did_you_mean, nearest};
+use crate::origin::ScenarioOrigin;
 use crate::scenario::Scenario;
 use crate::survey::{self, SURVEYS};
 use crate::{overlaps, recovery, workloads};
@@ -145,12 +146,22 @@ fn files() -> Vec<(&'static str, &'static str)> {
 }
 
 static LIBRARY: LazyLock<Vec<Scenario>> = LazyLock::new(|| {
-    let parse = |(file, text)| match Scenario::built_in(file, text) {
+    let parse = |(file, text)| match load(file, text) {
         Ok(scenario) => scenario,
         Err(error) => panic!("a built-in scenario is invalid:\n{error}"),
     };
     files().into_iter().map(parse).collect()
 });
+
+fn load(file: &str, text: &str) -> Result<Scenario, Error> {
+    let mut scenario = Scenario::built_in(file, text)?;
+    scenario.origin = ScenarioOrigin::in_library(&scenario.name);
+    Ok(scenario)
+}
+
+pub(crate) fn has_text(text: &str) -> bool {
+    files().iter().any(|(_, own)| *own == text)
+}
 
 pub(crate) fn names() -> Vec<&'static str> {
     let name = |(file, _): (&'static str, _)| file.rsplit(['/', '.']).nth(1).unwrap_or(file);
@@ -215,7 +226,7 @@ pub fn find(name_or_path: &str) -> Result<Scenario, Error> {
     // Only this file is parsed, since parsing all of them would delay the start of every run.
     let mut own_files = names().into_iter().zip(files());
     if let Some((_, (file, text))) = own_files.find(|(name, _)| *name == name_or_path) {
-        return Scenario::built_in(file, text);
+        return load(file, text);
     }
     if let Some(combination) = Combination::parse(name_or_path) {
         let combination = combination.map_err(|why| Error::UnknownScenario {

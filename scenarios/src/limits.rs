@@ -1,6 +1,6 @@
 //! Reads the `[[limit]]` tables of a scenario file.
 
-use measure::limits::{Bound, Limit, MemberSelector};
+use checker::measure::limits::{Bound, Limit, MemberSelector};
 use toml::de::DeValue;
 
 use crate::check::all_members;
@@ -60,8 +60,8 @@ fn log_text(field: &Field<'_>) -> Option<String> {
 
 fn measurement(field: &Field<'_>) -> Option<String> {
     let name = field.string()?;
-    if measure::describe(&name).is_none() {
-        let names = measure::names();
+    if checker::measure::describe(&name).is_none() {
+        let names = checker::measure::names();
         let hint = suggest(&name, names.iter().map(String::as_str));
         field.problem(format!("unknown measurement {name:?}{hint}"));
     }
@@ -86,7 +86,7 @@ fn action(field: &Field<'_>, plan: &Plan) -> Option<String> {
     if about(&name).is_none() {
         let hint = suggest(&name, ACTIONS.iter().map(|action| action.name));
         field.problem(format!("unknown action {name:?}{hint}"));
-    } else if measure::is_wait(&name) {
+    } else if checker::measure::is_wait(&name) {
         field
             .problem("a wait belongs to the window of the step before it; name that step's action");
     } else if !is_planned {

@@ -13,7 +13,6 @@ use crate::planner::{self, GeneratedPlan};
 use crate::{Overrides, Scenario, check};
 
 /// A mistake in a field of a step.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mistake {
     /// The keys and list indexes from the step to the field, such as `request`, `success`, `0`.
@@ -46,11 +45,10 @@ impl fmt::Display for Mistake {
     }
 }
 
-#[doc(hidden)]
 impl Scenario {
     /// Builds the error for mistakes in a plan of this scenario. Each comes with the index of its step.
     pub fn reject(&self, plan: &Plan, mistakes: &[(usize, Mistake)]) -> Error {
-        let seed = plan.seed.parse().unwrap_or_default();
+        let seed = plan.seed;
         let problems = self.locate(seed, |_| mistakes.to_vec());
         if problems.is_empty() {
             let flaws: Vec<_> = mistakes

@@ -35,7 +35,6 @@ fn is_balanced(steps: &[Step]) -> bool {
 impl Plan {
     /// Repeats the last step up to `index` that does more than wait, with the fewest neighbours that it needs. Adds at
     /// most `added_max` steps. `None` if the step cannot be repeated.
-    #[doc(hidden)]
     pub fn with_looped_step(&self, index: usize, added_max: usize) -> Option<Self> {
         let is_wait = |step: &Step| {
             step.action.kind().is_wait() || matches!(step.action, Action::DelayThreads(_))

@@ -77,7 +77,7 @@ impl MoreRounds {
             if let Some(field) = f.require("step", "") {
                 for _ in 0..count {
                     round.clear();
-                    f.draft.drawn.clear();
+                    f.draft.notes.clear();
                     f.draft.origins.clear();
                     f.draft.flaws.clear();
                     steps::read(&mut f, &field, &mut round);
@@ -115,7 +115,7 @@ impl RoundGenerator {
         let Some(more) = plan.more_rounds.clone().filter(|_| !plan.rounds.is_empty()) else {
             return Ok(None);
         };
-        let mut draft = Draft::new(plan.seed.parse().unwrap_or_default());
+        let mut draft = Draft::new(plan.seed);
         draft.cast.members = plan.cluster.members;
         draft.releases.clone_from(&more.releases);
         draft.component("steps");

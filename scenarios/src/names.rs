@@ -1,7 +1,6 @@
 //! Looks up names in fixed lists, and suggests the nearest for an unknown one.
 
 /// The end of an error message about an unknown name: the closest known names, then all of them.
-#[doc(hidden)]
 pub fn suggest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> String {
     let known: Vec<_> = known.into_iter().collect();
     let all = known.join(", ");

@@ -6,13 +6,13 @@ use crate::bounds::{self, FieldBounds};
 use crate::draw::Unit;
 use crate::error::Error;
 use crate::names::suggest;
-use crate::plan::Plan;
+use crate::plan::{Note, Plan};
 use crate::scenario::Overrides;
 use crate::stores::flags;
 use crate::{cluster, traffic};
 
 /// Fields that identify the plan and cannot be overridden.
-const FIXED: [&str; 13] = [
+const FIXED: [&str; 16] = [
     "major",
     "minor",
     "build",
@@ -20,6 +20,9 @@ const FIXED: [&str; 13] = [
     "title",
     "seed",
     "seed_scheme",
+    "origin",
+    "shrunk",
+    "external_clients",
     "store",
     "under_test",
     "drawn",
@@ -85,9 +88,9 @@ pub(crate) fn apply(
         given.push((path.clone(), text.clone()));
     }
     for (path, value) in given {
-        plan.drawn
-            .retain(|(drawn, _)| *drawn != path || path == "cluster.flags");
-        plan.drawn.push((path, format!("{value} (given)")));
+        plan.notes
+            .retain(|note| note.name() != path || path == "cluster.flags");
+        plan.notes.push(Note::given(path, value));
     }
     Ok(plan)
 }

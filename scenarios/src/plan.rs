@@ -7,15 +7,16 @@
 use checker::verdict::Guarantee;
 use serde::{Deserialize, Serialize};
 
+pub use checker::measure::limits::Limit;
 pub use failpoints::trace::{Act, Edge, Returns};
-pub use measure::limits::Limit;
 
 pub use crate::cluster::{
     AuthPlan, ClusterPlan, ConfiguredBy, ListenerKind, MemberSettings, UserPlan,
 };
 pub use crate::custom_call::CustomCall;
 pub use crate::more_rounds::{MoreRounds, Round, RoundGenerator};
-#[doc(hidden)]
+pub use crate::notes::{Note, Omission};
+pub use crate::origin::PlanOrigin;
 pub use crate::steps::stages::{STAGES, Stage, StagedOperation};
 pub use crate::steps::{
     About, Action, Arm, Binding, Clients, Cut, DiskFault, DropConnections, Event, Network, Place,
@@ -50,9 +51,19 @@ pub struct Plan {
     /// The URL of the issue that the scenario cites, or empty.
     #[serde(default)]
     pub issue: String,
-    pub seed: String,
+    #[serde(with = "seed_text")]
+    pub seed: u64,
     /// The [`SEED_SCHEME`] of the build that generated the plan.
     pub seed_scheme: String,
+    /// Always written, since a plan without it gets its origin from its title and notes.
+    #[serde(default)]
+    pub origin: PlanOrigin,
+    /// Whether `gauntlet shrink` has changed the plan, so that no scenario and seed generate it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shrunk: bool,
+    /// Whether `gauntlet test` has adapted the plan to the user's command, which sends the traffic.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub external_clients: bool,
     /// Whether the scenario is a user's file with the name of a built-in scenario, but with different content.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shadows_built_in: bool,
@@ -63,8 +74,9 @@ pub struct Plan {
     /// The guarantees that the scenario targets. A run that did not exercise them is inconclusive.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tests: Vec<Guarantee>,
-    /// Every sampled choice, as name and value, for display in the terminal and the report.
-    pub drawn: Vec<(String, String)>,
+    /// The sampled and given values, and what the run omits.
+    #[serde(rename = "drawn")]
+    pub notes: Vec<Note>,
     /// A known bug that is planted in the store at run time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub planted: Option<Planted>,
@@ -100,13 +112,19 @@ pub struct Plan {
     pub more_rounds: Option<MoreRounds>,
 }
 
-impl Plan {
-    /// The title that identifies a plan as that of a `gauntlet hunt` session.
-    pub const HUNT_TITLE: &str = "Requests drawn from the API's description";
+/// A seed is stored as a string, since TOML's integers are signed.
+mod seed_text {
+    use serde::de::Error as _;
+    use serde::{Deserialize as _, Deserializer, Serializer};
 
-    /// Whether the plan only describes the cluster of a hunt session, whose requests are in `requests.jsonl`.
-    pub fn is_hunt(&self) -> bool {
-        self.title == Self::HUNT_TITLE && self.steps.is_empty()
+    pub(super) fn serialize<S: Serializer>(seed: &u64, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(seed)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        text.parse()
+            .map_err(|_| D::Error::custom(format!("seed {text:?} is not a number")))
     }
 }
 

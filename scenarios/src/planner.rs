@@ -7,14 +7,16 @@ use checker::verdict::Guarantee;
 use toml::de::DeTable;
 
 use crate::cluster::{AuthPlan, UserPlan};
-use crate::combination::Combination;
 use crate::compose::swarm::CHOICES;
 use crate::compose::{COMPOSED, is_from_earlier_release};
 use crate::draft::Draft;
 use crate::error::{At, Error, Flaw, Problem};
 use crate::field::{Source, Table};
 use crate::fields::Fields;
-use crate::plan::{ExpectedVerdict, MoreRounds, PLAN_MAJOR, PLAN_MINOR, Plan, SEED_SCHEME};
+use crate::origin::ScenarioOrigin;
+use crate::plan::{
+    ExpectedVerdict, MoreRounds, Note, PLAN_MAJOR, PLAN_MINOR, Plan, PlanOrigin, SEED_SCHEME,
+};
 use crate::stores::pin::StorePin;
 use crate::variation::{KEEPS_KNOWN_BUGS, VARIATIONS};
 use crate::{Overrides, Scenario, bugs, check, cluster, edit, library, overrides, steps, traffic};
@@ -31,8 +33,7 @@ const ONE_ROUND_MS_MAX: u64 = 3_600_000;
 pub fn plan(scenario: &Scenario, seed: u64, overrides: &Overrides) -> Result<Plan, Error> {
     overrides::check_flags(overrides)?;
     // The runner applies the choices, since they depend on the store.
-    if overrides.set.iter().any(|(path, _)| path == CHOICES) && Combination::of(scenario).is_some()
-    {
+    if overrides.set.iter().any(|(path, _)| path == CHOICES) && scenario.combination().is_some() {
         let mut others = overrides.clone();
         others.set.retain(|(path, _)| path != CHOICES);
         return plan(scenario, seed, &others);
@@ -146,9 +147,8 @@ pub fn refuse_step(scenario: &Scenario, plan: &Plan, step: usize, message: Strin
         at: At::Step(step),
         message,
     }];
-    let seed = plan.seed.parse().unwrap_or_default();
     let placed = read(&scenario.file, &scenario.text, |root| {
-        let drawn = GeneratedPlan::new(root, seed, &Overrides::default());
+        let drawn = GeneratedPlan::new(root, plan.seed, &Overrides::default());
         drawn.report(root.source, &flaws);
     });
     placed.err().unwrap_or_else(|| check::refuse(plan, &flaws))
@@ -160,7 +160,9 @@ impl Scenario {
     /// Also checks the plans of several seeds, to find problems that only some samples cause, such as restarting a
     /// member that was never stopped. The error lists every problem with its line and column.
     pub fn parse(file: &str, text: &str) -> Result<Self, Error> {
-        Self::checked(file, text, CHECKED_SEEDS)
+        let mut scenario = Self::checked(file, text, CHECKED_SEEDS)?;
+        scenario.origin = ScenarioOrigin::of_file(&scenario.name, text);
+        Ok(scenario)
     }
 
     /// Parses a built-in scenario. A test validates these fully, so startup checks only one seed.
@@ -190,9 +192,10 @@ impl Scenario {
             issue: plan.issue,
             about,
             releases: draft.releases,
-            passed_over: draft.passed_over.into_iter().chain(warnings).collect(),
+            passed_over: warnings,
             file: file.into(),
             text: text.into(),
+            origin: ScenarioOrigin::File,
         })
     }
 }
@@ -259,9 +262,12 @@ impl GeneratedPlan {
         let title = f.string("title");
         let issue = f.optional("issue").unwrap_or_default();
         let about = f.optional("about").unwrap_or_default();
-        if f.boolean(COMPOSED, is_from_earlier_release(&name, &title)) {
+        let origin = if f.boolean(COMPOSED, is_from_earlier_release(&name, &title)) {
             f.draft.note(COMPOSED, "true");
-        }
+            PlanOrigin::Composed
+        } else {
+            PlanOrigin::Scenario
+        };
         f.draft.releases = releases(&mut f, overrides);
         let known = Guarantee::ALL.map(|guarantee| (guarantee.name(), guarantee));
         let tests = f
@@ -286,15 +292,6 @@ impl GeneratedPlan {
         let traffic = f.read_part(At::Traffic, traffic, "traffic", |f| {
             traffic::read(f, auth.as_ref(), overrides)
         });
-        // Only files from the first release have `expect`. It is taken only if present, so that errors never suggest it.
-        if f.table.content.is_some_and(|it| it.get("expect").is_some()) {
-            let expect = f.take("expect");
-            f.draft.passed_over = expect.map(|field| {
-                let why = "expect: ignored: expectations come from the known-bug list, see \
-                           `gauntlet list --bugs`; add your own with --known FILE";
-                Problem::at(field.source.text, field.place(), why)
-            });
-        }
         let limits = f.take("limit");
         let keeps_known_bugs = read_variations(&mut f);
         f.finish();
@@ -318,10 +315,13 @@ impl GeneratedPlan {
             shadows_built_in,
             title,
             issue,
-            seed: seed.to_string(),
+            seed,
             seed_scheme: SEED_SCHEME.into(),
+            origin,
+            shrunk: false,
+            external_clients: false,
             store: StorePin::default(),
-            drawn: std::mem::take(&mut f.draft.drawn),
+            notes: std::mem::take(&mut f.draft.notes),
             rounds,
             more_rounds: None,
             reached_ms: None,
@@ -464,8 +464,8 @@ fn releases(f: &mut Fields<'_, '_>, overrides: &Overrides) -> Vec<String> {
                 .into(),
         });
     }
-    let given = format!("{} (given)", overrides.releases.join(", "));
-    f.draft.note("releases", given);
+    let given = Note::given("releases", overrides.releases.join(", "));
+    f.draft.notes.push(given);
     overrides.releases.clone()
 }
 

@@ -31,14 +31,10 @@ impl Plan {
     /// An upgrade normally goes from the previous minor release to the store under test. It goes from that store to the
     /// next minor release instead if the store has no previous release, cannot be downgraded as the plan requires, or
     /// has a known bug that this scenario reproduces.
-    pub fn bind_releases(&mut self, tested: &StorePin) -> Result<String, String> {
-        self.bind_releases_with(tested, &|_| false)
-    }
-
-    /// Like [`Self::bind_releases`], but a generated plan starts on the newest patch of the previous minor release if that
-    /// `is_available`. Its faults would find the bugs that older patches still have.
-    #[doc(hidden)]
-    pub fn bind_releases_with(
+    ///
+    /// A generated plan starts on the newest patch of the previous minor release if that `is_available`. Its faults would
+    /// find the bugs that older patches still have.
+    pub fn bind_releases(
         &mut self,
         tested: &StorePin,
         is_available: &dyn Fn(&str) -> bool,
@@ -229,7 +225,7 @@ mod tests {
             ..StorePin::default()
         };
         let mut plan = plan(&find(scenario).unwrap(), 1, &Overrides::default()).unwrap();
-        let mut path = vec![plan.bind_releases(&tested)?];
+        let mut path = vec![plan.bind_releases(&tested, &|_| false)?];
         assert_eq!(plan.under_test.is_some(), path[0] != tested.spec);
         path.extend(plan.step_stores().map(|store| store.clone()));
         path.dedup();

@@ -1,6 +1,7 @@
 //! A scenario as read from its file, and the changes that a command line makes to it.
 
 use crate::error::Problem;
+use crate::origin::ScenarioOrigin;
 
 /// A named kind of run. [`crate::plan()`] generates a [`crate::plan::Plan`] from its text and a seed.
 #[derive(Clone, Debug)]
@@ -18,6 +19,7 @@ pub struct Scenario {
     /// The path of the scenario's file, as the user passed it.
     pub file: String,
     pub text: String,
+    pub origin: ScenarioOrigin,
 }
 
 impl Scenario {

@@ -76,7 +76,6 @@ impl Plan {
     }
 
     /// Removes the watchers at these indexes.
-    #[doc(hidden)]
     pub fn without_watchers(&self, gone: &BTreeSet<usize>) -> Option<Self> {
         let mut plan = self.clone();
         let mut index = 0..;
@@ -86,7 +85,6 @@ impl Plan {
     }
 
     /// The kinds of request that clients send.
-    #[doc(hidden)]
     pub fn sent_operations(&self) -> Vec<Operation> {
         let entries = self.traffic.profile.weights.entries().into_iter();
         entries
@@ -95,7 +93,6 @@ impl Plan {
     }
 
     /// Removes the [kinds of request](Self::sent_operations) at these indexes, and the clients that then send nothing.
-    #[doc(hidden)]
     pub fn without_operations(&self, gone: &BTreeSet<usize>) -> Option<Self> {
         let mut plan = self.clone();
         let traffic = &mut plan.traffic;
@@ -110,7 +107,6 @@ impl Plan {
     }
 
     /// Starts all members on the store under test, instead of upgrading them to it. `None` if the plan has one release.
-    #[doc(hidden)]
     pub fn with_one_release(&self) -> Option<Self> {
         self.under_test.as_ref()?;
         let changes_release = |index: &usize| {

@@ -68,14 +68,12 @@ impl Stream {
     }
 
     /// Samples uniformly from `0.0..1.0`.
-    #[doc(hidden)]
     pub fn fraction(&mut self) -> f64 {
         const STEPS: u64 = 1 << f64::MANTISSA_DIGITS;
         self.below(STEPS) as f64 / STEPS as f64
     }
 
     /// Returns true with this probability.
-    #[doc(hidden)]
     pub fn chance(&mut self, probability: f64) -> bool {
         self.fraction() < probability
     }

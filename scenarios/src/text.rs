@@ -3,6 +3,7 @@
 use std::fmt::{Display, Write};
 
 use checker::history::limits;
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
@@ -46,23 +47,32 @@ impl Plan {
     /// the plan cannot be run. Fails with [`Error::Read`] if it exceeds its size limit.
     pub fn from_toml(file: &str, text: &str) -> Result<Self, Error> {
         check_size(file, text, limits::PLAN)?;
-        let plan = match split_steps(text).filter(|_| text.len() as u64 > limits::TOML.bytes) {
-            Some((head, steps, tail)) => Self::parse_by_line(file, head, steps, tail)?,
-            None => Self::parse(file, text)?,
-        };
+        let (mut plan, format) =
+            match split_steps(text).filter(|_| text.len() as u64 > limits::TOML.bytes) {
+                Some((head, steps, tail)) => Self::parse_by_line(file, head, steps, tail)?,
+                None => Self::parse(file, text)?,
+            };
+        if format.origin.is_none() {
+            plan.derive_origin();
+        }
         plan.check()?;
         Ok(plan)
     }
 
     /// Parses a long plan in little memory.
-    fn parse_by_line(file: &str, head: &str, steps: &str, tail: &str) -> Result<Self, Error> {
+    fn parse_by_line(
+        file: &str,
+        head: &str,
+        steps: &str,
+        tail: &str,
+    ) -> Result<(Self, Format), Error> {
         #[derive(Deserialize)]
         struct Line {
             steps: Vec<Step>,
         }
         // Blank lines keep the line numbers in errors.
         let blank = "\n".repeat(steps.lines().count());
-        let mut plan = Self::parse(file, &[head, &blank, tail].concat())?;
+        let (mut plan, format) = Self::parse(file, &[head, &blank, tail].concat())?;
         for (line, number) in steps.lines().zip(head.lines().count() + 1..) {
             check_size(&format!("line {number} of {file}"), line, limits::TOML)?;
             let text = format!("steps = [\n{line}\n]");
@@ -75,17 +85,17 @@ impl Plan {
             })?;
             plan.steps.extend(parsed.steps);
         }
-        Ok(plan)
+        Ok((plan, format))
     }
 
-    fn parse(file: &str, text: &str) -> Result<Self, Error> {
+    fn parse(file: &str, text: &str) -> Result<(Self, Format), Error> {
         check_size(file, text, limits::TOML)?;
         let refuse = |problem| Error::File {
             file: file.into(),
             problems: vec![problem],
         };
         let broken = |error: toml::de::Error| refuse(Problem::from_toml(text, &error));
-        let format: FormatVersion = toml::from_str(text).map_err(broken)?;
+        let format: Format = toml::from_str(text).map_err(broken)?;
         if *format.major.get_ref() > PLAN_MAJOR {
             let message = format!(
                 "this plan has format version {}.{}; this build reads versions up to {PLAN_MAJOR}.x",
@@ -94,7 +104,7 @@ impl Plan {
             );
             return Err(refuse(Problem::at(text, format.major.span(), message)));
         }
-        toml::from_str(text).map_err(broken)
+        Ok((toml::from_str(text).map_err(broken)?, format))
     }
 
     /// Converts a TOML value to a plan. It goes through text, so that the large deserializer is compiled only once.
@@ -121,12 +131,13 @@ fn split_steps(text: &str) -> Option<(&str, &str, &str)> {
     Some((head, steps, tail))
 }
 
-/// The version fields, which determine whether the rest of a plan can be read.
+/// The fields that determine whether and how the rest of a plan can be read.
 #[derive(Deserialize)]
-struct FormatVersion {
+struct Format {
     major: Spanned<u32>,
     #[serde(default)]
     minor: u32,
+    origin: Option<IgnoredAny>,
 }
 
 /// Lays out a serialized plan. It copies values from the source text, because a `toml::Value` would sort their keys.

@@ -18,7 +18,7 @@ use crate::compose::{Generator, InlineEpisode, inline_episodes};
 use crate::plan::Plan;
 
 /// The shortest workloads, which have one event each.
-pub const SMOKE: [&str; 2] = ["states-defrag", "states-join"];
+pub(crate) const SMOKE: [&str; 2] = ["states-defrag", "states-join"];
 
 const PREFIX: &str = "states-";
 
@@ -28,7 +28,6 @@ pub fn is_workload(scenario: &Scenario) -> bool {
 }
 
 /// Whether a plan is that of a workload, and this flag only makes its events more frequent.
-#[doc(hidden)]
 pub fn is_tuning_flag(plan: &Plan, flag: &str) -> bool {
     let quoted = format!("\"{flag}\"");
     let own_file = format!("generated/{}.toml", plan.scenario);

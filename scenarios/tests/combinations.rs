@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use scenarios::combination::{Combination, Support, nemeses, workloads};
-use scenarios::plan::{Act, Action, Arm, Plan, Stage};
+use scenarios::plan::{Act, Action, Arm, Omission, Plan, Stage};
 use scenarios::swarm::Swarm;
 use scenarios::{Overrides, Scenario, find, plan};
 use testkit::{Extent, sweep};
@@ -84,7 +84,7 @@ fn varied_plan(name: &str, seed: u64, members: u32, choices: Option<&str>) -> Pl
     };
     let swarm = Swarm::new(seed, members, choices);
     let failpoints = ["brandNew".to_owned()];
-    let scenario = combination.scenario_with(&support(&|_| true, &failpoints), &swarm);
+    let scenario = combination.scenario_with(&support(&|_| true, &failpoints), Some(&swarm));
     let plan = scenario.and_then(|scenario| plan(&scenario, seed, &Overrides::default()));
     plan.unwrap_or_else(|error| panic!("{name} with {}: {error}", swarm.names()))
 }
@@ -126,7 +126,7 @@ fn each_choice_is_valid_by_itself(extent: Extent) {
                 continue;
             }
             let swarm = Swarm::new(turn, members, vec![choice]);
-            let scenario = combination.scenario_with(&support, &swarm);
+            let scenario = combination.scenario_with(&support, Some(&swarm));
             if let Err(error) = scenario.and_then(|it| plan(&it, turn, &Overrides::default())) {
                 invalid.insert(format!(
                     "{combination}, {members} members, {}: {error}",
@@ -156,10 +156,10 @@ fn a_long_hold_stops_one_thread_or_the_plan_says_otherwise() {
         plain.cluster.env,
         ["GOMAXPROCS=8", "GOGC=off", "GOMEMLIMIT=2GiB"]
     );
-    assert!(plain.left_out().is_empty());
+    assert!(plain.omissions(Omission::Part).is_empty());
     assert_eq!(plain.needs_consent(), [&plain.store.spec]);
     let own = plan_with("cluster.env = ['GOGC=50']");
-    assert!(own.left_out()[0].contains("can stop the whole member"));
+    assert!(own.omissions(Omission::Part)[0].contains("can stop the whole member"));
 }
 
 #[test]
@@ -168,7 +168,7 @@ fn a_plan_without_its_delays_keeps_its_steps_and_is_valid() {
     let mut plan = delayed.clone();
     plan.omit_delays("why");
     let plan = Plan::from_toml("plan.toml", &plan.to_toml()).unwrap();
-    assert_eq!(plan.left_out(), ["delayed threads (why)"]);
+    assert_eq!(plan.omissions(Omission::Part), ["delayed threads (why)"]);
     assert!(
         matches!(&plan.steps[0].action, Action::DelayThreads(step) if step.functions.is_empty())
     );
@@ -303,7 +303,8 @@ fn the_seed_varies_the_cluster_and_a_long_fault_outlasts_its_timers() {
 #[test]
 fn only_the_stages_that_the_store_has_are_armed() {
     let lacks_hooks = |stage: &Stage| !stage.name.ends_with("-hook");
-    let scenario = combination("crash-commit-under-kv").scenario_for(&support(&lacks_hooks, &[]));
+    let scenario =
+        combination("crash-commit-under-kv").scenario_with(&support(&lacks_hooks, &[]), None);
     let stages = plan(&scenario.unwrap(), 1, &Overrides::default())
         .unwrap()
         .stages();
@@ -332,7 +333,7 @@ fn only_the_stages_that_the_store_has_are_armed() {
 fn a_failpoint_without_a_stage_is_tried() {
     let failpoints = ["beforeCommit", "brandNew", "walBeforeSync"].map(str::to_owned);
     let scenario =
-        combination("crash-other-under-kv").scenario_for(&support(&|_| true, &failpoints));
+        combination("crash-other-under-kv").scenario_with(&support(&|_| true, &failpoints), None);
     let plan = plan(&scenario.unwrap(), 1, &Overrides::default()).unwrap();
     let tried: Vec<_> = arms(&plan).filter_map(|arm| arm.point.as_deref()).collect();
     assert_eq!(tried, ["brandNew", "walBeforeSync"]);
@@ -357,7 +358,12 @@ fn a_failpoint_without_a_stage_is_tried() {
 #[test]
 fn only_the_unchanged_file_is_the_combination() {
     let text = find("pause-under-leases").unwrap().text;
-    let of = |text: &str| Combination::of(&Scenario::parse("mine.toml", text).unwrap());
+    let of = |text: &str| {
+        Scenario::parse("mine.toml", text)
+            .unwrap()
+            .combination()
+            .cloned()
+    };
     assert!(of(&text).is_some());
     assert!(of(&text.replace("clients = 2", "clients = 7")).is_none());
 }

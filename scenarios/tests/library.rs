@@ -58,8 +58,7 @@ fn every_scenario_is_documented() {
         );
         let is_generated = scenarios::workloads::is_workload(scenario)
             || scenarios::overlaps::is_overlap(scenario)
-            || scenarios::storms::Storm::of(scenario).is_some()
-            || scenarios::recovery::Recovery::of(scenario).is_some();
+            || !matches!(scenario.origin, scenarios::ScenarioOrigin::File);
         let dir = if is_generated {
             "generated"
         } else {

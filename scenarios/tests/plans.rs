@@ -1,7 +1,7 @@
 //! Generating plans from seeds, and the round trip of plans through TOML.
 
 use failpoints::network::How;
-use scenarios::plan::{Action, Clients, Plan, SEED_SCHEME, Shape};
+use scenarios::plan::{Action, Clients, Note, Plan, SEED_SCHEME, Shape};
 use scenarios::{Overrides, Scenario, find, plan};
 
 fn everything() -> Scenario {
@@ -93,14 +93,11 @@ fn overrides_do_not_change_other_random_choices() {
     assert_eq!(after.steps[0], before.steps[0]);
     assert_eq!(after.traffic.value_bytes, before.traffic.value_bytes);
     let time: Vec<_> = after
-        .drawn
+        .notes
         .iter()
-        .filter(|(name, _)| name == "traffic.time_ms")
+        .filter(|note| note.name() == "traffic.time_ms")
         .collect();
-    assert_eq!(
-        time,
-        [&("traffic.time_ms".to_string(), "9000 (given)".to_string())]
-    );
+    assert_eq!(time, [&Note::given("traffic.time_ms", "9000")]);
 }
 
 #[track_caller]
@@ -325,15 +322,19 @@ fn errors_in_plans_have_a_line() {
     };
     assert_eq!(
         refused("preload_keys = 20", "preload_keys = \"many\""),
-        "plan.toml:145:16: invalid type: string \"many\", expected u32"
+        "plan.toml:146:16: invalid type: string \"many\", expected u32"
     );
     assert_eq!(
         refused("\n[store]\n", "\n[store\n"),
-        "plan.toml:119:7: unclosed table, expected `]`"
+        "plan.toml:120:7: unclosed table, expected `]`"
+    );
+    assert_eq!(
+        refused("\nseed = \"42\"", "\nseed = \"x\""),
+        "plan.toml:8:8: seed \"x\" is not a number"
     );
     let unknown = refused("do = \"defragment\"", "do = \"defrag\"");
     assert!(
-        unknown.starts_with("plan.toml:63:58: unknown variant `defrag`, expected"),
+        unknown.starts_with("plan.toml:64:58: unknown variant `defrag`, expected"),
         "{unknown}"
     );
     assert_eq!(

@@ -18,16 +18,14 @@ fn files(main: &str, end: &str) -> Vec<(String, String)> {
 }
 
 #[test]
-fn scenarios_of_the_first_release_load_and_ignore_their_expect_tables() {
+fn scenarios_of_the_first_release_load_without_their_expect_tables() {
     let files = files("3e0c0f3", ".toml");
     assert_eq!(files.len(), 24);
     for (name, text) in files {
-        let scenario = Scenario::parse(&name, &text).unwrap_or_else(|error| panic!("{error}"));
-        let [expect] = scenario.passed_over.as_slice() else {
-            panic!("{name}: {:?}", scenario.passed_over);
-        };
-        let line = text.lines().nth(expect.line - 1).unwrap();
-        assert_eq!(line, "[[expect]]", "{name}: {expect}");
+        let error = Scenario::parse(&name, &text).unwrap_err().to_string();
+        assert!(error.contains("\"expect\""), "{error}");
+        let (text, _) = text.split_once("[[expect]]").unwrap();
+        let scenario = Scenario::parse(&name, text).unwrap_or_else(|error| panic!("{error}"));
         plan(&scenario, 7, &Overrides::default()).unwrap_or_else(|error| panic!("{name}: {error}"));
     }
 }

@@ -1,6 +1,6 @@
 //! Repeating a scenario's steps in rounds for as long as traffic lasts.
 
-use scenarios::plan::{Action, Plan, RoundGenerator};
+use scenarios::plan::{Action, Note, Plan, RoundGenerator};
 use scenarios::{Overrides, Scenario, find, library, plan};
 
 fn for_seconds(name: &str, seconds: u64) -> Plan {
@@ -12,9 +12,11 @@ fn for_seconds(name: &str, seconds: u64) -> Plan {
 }
 
 fn note(plan: &Plan) -> &str {
-    let (name, text) = &plan.drawn[0];
+    let Note::Chosen { name, value } = &plan.notes[0] else {
+        panic!("{:?}", plan.notes)
+    };
     assert_eq!(name, "rounds");
-    text
+    value
 }
 
 #[test]

@@ -63,7 +63,7 @@ pub fn starts_interrupted_report(line: &str) -> bool {
 }
 
 /// Whether the text starts as a logger's line does.
-pub fn is_log_line(text: &str) -> bool {
+pub(crate) fn is_log_line(text: &str) -> bool {
     let is_json = text.starts_with(r#"{"level":""#)
         || text.starts_with(r#"{"time":""#) && text.contains(r#","level":""#);
     is_json

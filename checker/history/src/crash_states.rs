@@ -9,7 +9,6 @@ use super::{Loss, MachineProblem, MissingSync, is_default};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct CrashStates {
     /// The recorded operations that changed a file or made it durable.
     pub operations: u64,
@@ -73,7 +72,6 @@ pub struct CrashStates {
 /// Why a restarted member was not compared with the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "reason", rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Uncompared {
     /// It had acknowledged and served nothing before the crash.
     NoData,
@@ -144,7 +142,6 @@ impl fmt::Display for Uncompared {
 /// Consecutive operations after which a crash has the same bad result.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct CrashWindow {
     pub member: String,
     /// What went wrong in the window's *example*: the one bad state that is reported, and may be kept.
@@ -196,7 +193,6 @@ pub struct CrashWindow {
 }
 
 impl CrashStates {
-    #[doc(hidden)]
     pub fn add_uncompared(&mut self, reason: &Uncompared) {
         match self
             .uncompared
@@ -233,19 +229,16 @@ impl CrashWindow {
     }
 
     /// Whether a crash does the harm. Otherwise the recording itself is wrong, and no restart needs to show that.
-    #[doc(hidden)]
     pub fn is_about_crash(&self) -> bool {
         !["wrong-commit", "wrong-snapshot", "missing-sync"].contains(&self.problem.kind.as_str())
     }
 
     /// The operation that the reported crash follows.
-    #[doc(hidden)]
     pub fn crashed_after(&self) -> &FileOperation {
         self.example.as_ref().unwrap_or(&self.first)
     }
 
     /// The time of the reported crash. For a window within a recovery, that of the first crash.
-    #[doc(hidden)]
     pub fn crashed_at(&self) -> u64 {
         self.first_crash
             .as_ref()
@@ -256,7 +249,6 @@ impl CrashWindow {
 /// A search in the output of etcdctl, or in etcd's log, whose result is wrong on a kept state.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct CrashQuery {
     /// The member accepts Raft messages only with this ID, in hexadecimal.
     pub cluster_id: String,
@@ -271,7 +263,6 @@ pub struct CrashQuery {
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct CrashProblem {
     /// The name of the kind of finding.
     pub kind: String,
@@ -290,7 +281,6 @@ pub struct CrashProblem {
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct FileOperation {
     /// Counts the operations of a process, from 1.
     pub number: u64,
@@ -311,7 +301,6 @@ pub struct FileOperation {
 /// The operations of one process. Each has one character in both texts, or several share one if there are many.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct CrashStrip {
     pub member: String,
     pub from: u64,

@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 
 /// Recorded after the files were changed, and before the member starts on them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct FileEvent {
     pub at: u64,
     pub member: String,
@@ -13,7 +12,6 @@ pub struct FileEvent {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum FileChange {
     /// The content of the bbolt file was changed.
     DamagedDatabase,

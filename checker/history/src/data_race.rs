@@ -55,7 +55,6 @@ pub fn join_races(lines: impl Iterator<Item = String>) -> impl Iterator<Item = S
 
 /// One of the two accesses of a data race.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Access {
     /// `read` or `write`.
     pub kind: &'static str,

@@ -4,15 +4,14 @@ use serde::{Deserialize, Serialize};
 
 /// Defines [`DefectSymptom`]. A row is a variant, its name in files, and its meaning.
 macro_rules! symptoms {
-    ($($variant:ident $(= $discriminant:literal)? $name:literal $meaning:literal;)+) => {
+    ($($variant:ident $name:literal $meaning:literal;)+) => {
         /// Evidence that a member's state is wrong, which needs no comparison with its peers.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-        #[non_exhaustive]
         pub enum DefectSymptom {
-            $(#[doc = $meaning] #[serde(rename = $name)] $variant $(= $discriminant)?,)+
+            $(#[doc = $meaning] #[serde(rename = $name)] $variant,)+
             /// A symptom of a newer format.
             #[serde(other, rename = "other")]
-            Other = 11,
+            Other,
         }
 
         impl DefectSymptom {
@@ -43,14 +42,13 @@ symptoms! {
     DamagedDatabase "damaged-database" "a step had changed the content of its database";
     WrongResponse "wrong-response" "it gave a response that matches one of the bug's signatures";
     // `Other` was released as 11, and serde needs it to be the last variant.
-    DroppedEntry = 12 "dropped-entry" "its database had writes that a forced start cut from its WAL, so new members lack them";
+    DroppedEntry "dropped-entry" "its database had writes that a forced start cut from its WAL, so new members lack them";
     RejectedTokens "rejected-tokens" "it rejected the tokens that it had just issued";
     RevokedWhenDeposed "revoked-when-deposed" "it proposed to revoke leases while another member led";
 }
 
 impl DefectSymptom {
     /// Whether the symptom is found in the files of a stopped member.
-    #[doc(hidden)]
     pub fn is_in_files(self) -> bool {
         !matches!(
             self,

@@ -5,12 +5,10 @@ use serde::{Deserialize, Serialize};
 use super::{DefectSymptom, StepResult, StoredRevisions};
 
 /// How many revocations of expired leases etcd proposes at a time (`maxPendingRevokes`).
-#[doc(hidden)]
 pub const PENDING_REVOCATIONS_MAX: usize = 16;
 
 /// Something that happened to one member, or that it was asked to do.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Effect {
     pub at: u64,
     pub member: String,
@@ -26,7 +24,6 @@ impl Effect {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum EffectKind {
     // From the member's log.
     ReceivedSnapshot,

@@ -219,7 +219,6 @@ impl ProcessEvent {
     }
 
     /// Whether a new member exited because its peers did not give it a current member list.
-    #[doc(hidden)]
     pub fn is_failed_join(&self) -> bool {
         self.excuse().is_some_and(|cause| cause.how == How::Unheard)
     }
@@ -312,7 +311,6 @@ pub struct NoExit {
 
 impl ExitObstacle {
     /// A clause about the member.
-    #[doc(hidden)]
     pub fn describe(self) -> &'static str {
         match self {
             Self::Unaware => "it had not learned of its removal",

@@ -35,7 +35,6 @@ macro_rules! fault_actions {
         /// The actions of steps, and the other entries of `faults.jsonl`. Records store names, so that they can also
         /// hold the actions of later releases and of imported histories.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        #[non_exhaustive]
         pub enum FaultAction {
             $($(#[$doc])* $variant,)+
         }
@@ -57,7 +56,6 @@ macro_rules! fault_actions {
                 }
             }
 
-            #[doc(hidden)]
             pub const fn traits(self) -> Traits {
                 match self {
                     $(Self::$variant => Traits {

@@ -12,7 +12,6 @@ const MODULES: [&str; 2] = ["go.etcd.io/", "github.com/coreos/"];
 
 /// A call in a stack.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Frame {
     /// The function, with its import path.
     pub function: String,
@@ -54,7 +53,7 @@ impl Frame {
     }
 
     /// Go's rule: the first element of any other import path has a dot.
-    pub fn is_standard_library(&self) -> bool {
+    pub(crate) fn is_standard_library(&self) -> bool {
         let first = self.function.split_once('/');
         first.is_none_or(|(first, _)| !first.contains('.'))
     }
@@ -111,9 +110,14 @@ pub fn parse_frames<S: AsRef<str>>(lines: impl IntoIterator<Item = S>) -> Vec<Fr
     frames
 }
 
-/// Whether a line is the header of the stack trace of a running goroutine.
+/// Whether a line is the header of the stack trace of a running goroutine. Since Go 1.27, the goroutine's labels may
+/// follow its state: `goroutine 1 [running] {key: value}:`.
 pub fn starts_stack(line: &str) -> bool {
-    line.starts_with("goroutine ") && line.contains("[running") && line.ends_with("]:")
+    let state = line
+        .strip_prefix("goroutine ")
+        .and_then(|rest| rest.split_once('['));
+    state.is_some_and(|(_, state)| state.starts_with("running"))
+        && (line.ends_with("]:") || line.ends_with("}:"))
 }
 
 /// The traces in the last lines of a process: those of its logger, and then that of the goroutine that crashed.
@@ -229,5 +233,21 @@ mod tests {
             let (start, end) = output.split_at(at);
             assert!(identify(start).len() <= 1 && identify(end).len() <= 1);
         }
+    }
+
+    #[test]
+    fn a_goroutine_with_labels_keeps_its_frames() {
+        let frames_after = |header: &str| {
+            identify(&format!(
+                "panic: a\n\n{header}\ngo.etcd.io/etcd/server/v3/lease.Grant(0x1)\n\tlessor.go:9 +0x1"
+            ))
+        };
+        for header in [
+            "goroutine 1 [running] {role: apply}:",
+            r#"goroutine 7 gp=0xc0 m=3 mp=0xc1 [running, locked to thread] {a: b, "c d": "[e]: {f}"}:"#,
+        ] {
+            assert_eq!(frames_after(header), ["lease.Grant (lessor.go:9)"]);
+        }
+        assert!(frames_after(r#"goroutine 1 [select] {state: "[running]"}:"#).is_empty());
     }
 }

@@ -24,16 +24,13 @@
 //! Downgrade have the `op` `maintenance`.
 #![forbid(unsafe_code)]
 
-#[doc(hidden)]
 pub mod action_traits;
 pub mod archive;
 mod bytes;
 mod clients;
-#[doc(hidden)]
 pub mod crash_report;
 mod crash_states;
 mod damage;
-#[doc(hidden)]
 pub mod data_race;
 mod defects;
 mod duration;
@@ -41,7 +38,6 @@ mod effects;
 mod ended;
 mod fault_action;
 mod file;
-#[doc(hidden)]
 pub mod go_trace;
 mod large;
 pub mod limits;
@@ -63,7 +59,6 @@ pub mod words;
 
 pub use archive::is_tar;
 pub use bytes::Bytes;
-#[doc(hidden)]
 pub use clients::MISSING_GATEWAY;
 pub use clients::{ClientEvent, ClientEventKind, UnmodelledEffect};
 pub use crash_states::{

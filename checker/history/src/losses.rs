@@ -21,7 +21,6 @@ const GENERAL_FUNCTIONS: [&str; 10] = [
 /// The least that a crash must lose to leave a bad state.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Loss {
     /// A kill suffices.
     Nothing,
@@ -32,13 +31,11 @@ pub enum Loss {
 /// A kind of change that was not yet durable at a rename, a removal, the sync of another file, or an acknowledgement.
 /// Most are harmless.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct MissingSync {
     pub change: String,
     pub before: String,
 }
 
-#[doc(hidden)]
 impl MissingSync {
     pub fn new(change: &str, before: &str) -> Self {
         Self {
@@ -48,7 +45,6 @@ impl MissingSync {
     }
 }
 
-#[doc(hidden)]
 impl FileOperation {
     pub fn changes_data(&self) -> bool {
         matches!(self.verb.as_str(), "write" | "truncate" | "allocate")
@@ -106,7 +102,6 @@ impl FileOperation {
     }
 }
 
-#[doc(hidden)]
 impl CrashWindow {
     pub fn lost_change(&self) -> Option<&FileOperation> {
         match &self.lost {

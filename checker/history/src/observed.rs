@@ -124,7 +124,6 @@ pub enum ObservationRecord {
 /// One hold of a `delay_threads` step, or a time span in which an `arm` step held a thread. The latter has no function
 /// and no line.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct HeldThread {
     pub at: u64,
     pub until: u64,

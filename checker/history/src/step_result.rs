@@ -6,7 +6,6 @@ use crate::{FaultPhase, is_default};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum StepOutcome {
     #[default]
     Done,
@@ -62,7 +61,6 @@ impl StepOutcome {
 /// What a record of the action `hit` is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum HitKind {
     Failpoint,
     /// A traced thread reached a function or a system call.
@@ -74,7 +72,6 @@ pub enum HitKind {
 /// The data of the fault record that has the same step and time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct StepResult {
     pub outcome: StepOutcome,
     /// The sender and the receiver of each link that a network fault affected.

@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 
 /// The revisions in a stopped member's database. A faulty member's list may be wrong, so the search for an order takes it only as a hint.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct StoredRevisions {
     /// The revision of the first digest. In an empty list, it is 0 unless the database was compacted.
     pub first: i64,
@@ -33,7 +32,6 @@ impl StoredRevisions {
     }
 
     /// The checksum of a revision, if the list has it.
-    #[doc(hidden)]
     pub fn checksum_at(&self, revision: i64) -> Option<u32> {
         self.checksums.get(self.index_of(revision)?).copied()
     }

@@ -254,9 +254,12 @@ impl Findings {
             [best.finding.since, best.finding.at, None],
         );
         if Some(rank) < best.rank {
-            (best.rank, best.finding) = (Some(rank), rule.classify(describe()));
+            let replaced = std::mem::replace(&mut best.finding, rule.classify(describe()));
+            best.finding.add_repeats(replaced.arrivals());
+            best.rank = Some(rank);
         } else {
             times[2] = Some(rank.1);
+            best.finding.add_repeats([rank.1]);
         }
         best.finding.more = more;
         best.finding.since = times
@@ -440,6 +443,20 @@ mod tests {
         let report = findings.report(Guarantee::Serializable, "test");
         assert_eq!(report.verdict, Verdict::Inconclusive);
         assert_eq!(report.summary, "not judged: 1 read (no response)");
+    }
+
+    #[test]
+    fn a_finding_lists_the_arrivals_of_its_repeats() {
+        let mut findings = Findings::default();
+        for at in [20, 30, 10] {
+            let rule = FindingKind::WrongLogin.into();
+            findings.add_ranked(rule, (false, at), || Finding::default().seen(at));
+        }
+        findings.add_violation(FindingKind::WrongLogin, Finding::default().seen(40));
+        let mut report = findings.report(Guarantee::Permitted, "test");
+        report.truncate(1);
+        assert_eq!(report.findings[0].at, Some(10));
+        assert_eq!(report.findings[0].facts.repeats, [30, 20, 40]);
     }
 
     #[test]

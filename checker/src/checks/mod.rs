@@ -28,24 +28,18 @@ mod findings;
 mod request_kinds;
 mod served;
 
-#[doc(hidden)]
 pub use self::converges::why_removed_members_are_uncompared;
 use self::findings::Findings;
-#[doc(hidden)]
 pub use self::lease::LEASE_EXPIRATION;
 pub(crate) use self::lease::{CarriedLeases, find_early_expiry, has_lost_lease};
 pub(crate) use self::locks::CarriedLocks;
 pub(crate) use self::permitted::may_forbid_only_reads;
 pub(crate) use self::process_stays_up::describe_status;
-#[doc(hidden)]
 pub use self::process_stays_up::{crash_frames, fatal_message, site as crash_site};
-#[doc(hidden)]
 pub use self::recovers::crash_message;
-#[doc(hidden)]
 pub use self::refused_has_no_effect::writes_applied_despite_alarm;
 pub(crate) use self::request_kinds::find_untested_requests;
 pub(crate) use self::watch::CarriedWatches;
-#[doc(hidden)]
 pub use crate::history::go_trace::starts_stack;
 use crate::run::{Requests, Run, State};
 pub use crate::verdict::Guarantee;

@@ -457,7 +457,6 @@ pub(super) fn set_site<'a>(
 }
 
 /// The two innermost etcd functions of the first stack trace in these lines.
-#[doc(hidden)]
 pub fn site<'a>(lines: impl Iterator<Item = &'a str>) -> String {
     let traces = crash_traces(lines);
     let own = traces.iter().flatten().filter(|frame| frame.is_in_etcd());
@@ -469,7 +468,6 @@ pub fn site<'a>(lines: impl Iterator<Item = &'a str>) -> String {
 }
 
 /// The frames that identify the crash or the fatal line of a finding of this check. Empty if it left no trace.
-#[doc(hidden)]
 pub fn crash_frames(run: &Run<'_>, finding: &Finding) -> Vec<Frame> {
     let is_reported =
         |member: &String, at| finding.at == Some(at) && finding.members.contains(member);
@@ -525,7 +523,6 @@ pub(super) fn quote_message(message: &str) -> String {
 }
 
 /// The message of a log line. For a JSON line, only the `msg`, `error` and `panic` fields.
-#[doc(hidden)]
 pub fn fatal_message(line: &str) -> String {
     let Ok(fields) = serde_json::from_str::<serde_json::Value>(line) else {
         return line.to_owned();

@@ -96,7 +96,6 @@ pub(super) fn check(run: &Run<'_>, carried: &Requests, findings: &mut Findings) 
 }
 
 /// The writes that failed because of an alarm, and whose values were seen nevertheless. etcd allows that.
-#[doc(hidden)]
 pub fn writes_applied_despite_alarm<'a>(run: &Run<'a>) -> Vec<Op<'a>> {
     let is_rejected = |op: &Op<'_>| op.failed_with(is_no_space) || op.failed_with(is_corrupt);
     if !run.ops.iter().any(is_rejected) {

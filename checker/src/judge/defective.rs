@@ -10,7 +10,6 @@ const KEY_PREFIX: &str = "defect.";
 
 /// A member that had the defect of a known bug, or a copy of it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct DefectiveMember {
     /// The bug's name, as in [`Finding::issue`](crate::verdict::Finding::issue).
     pub bug: String,

@@ -12,11 +12,9 @@ use crate::verdict::{CheckReport, Guarantee, Judgement, Verdict};
 pub(super) const EARLY_END: &str = "early_end";
 
 /// Why an expectation is skipped once a step has failed or another expectation was not met.
-#[doc(hidden)]
 pub const AFTER_FAILURE: &str = "an earlier step failed";
 
 /// A clause that says why the judged run ended early, if it did.
-#[doc(hidden)]
 pub fn early_end(judgement: &Judgement) -> Option<&str> {
     super::listed_option(judgement, EARLY_END)
 }

@@ -114,7 +114,6 @@ impl StepResults {
 }
 
 /// The first line of a failed step's detail, without the words that introduce the further lines.
-#[doc(hidden)]
 pub fn failure_reason(detail: &str) -> &str {
     let first = detail.lines().next().unwrap_or_default();
     released::without_log_introduction(first.trim_end_matches(':'))

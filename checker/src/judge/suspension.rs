@@ -28,7 +28,7 @@ const DEADLINES: &[FindingKind] = &[
     FindingKind::Outlived,
 ];
 
-/// What a scenario requires of a run in which only its own faults occur, and tokens, which may have expired meanwhile.
+/// The kinds of finding that assume only the scenario's own faults, or that no token has expired meanwhile.
 const FROM_THEN_ON: &[FindingKind] = &[
     FindingKind::Limit,
     FindingKind::LogLine,

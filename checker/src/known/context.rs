@@ -70,7 +70,6 @@ fn role(run: &Run<'_>, finding: &Finding) -> Option<&'static str> {
 }
 
 /// Whether the run's cluster got as far as serving clients.
-#[doc(hidden)]
 pub fn has_served(recorded: &Recorded) -> bool {
     recorded.observations.list.iter().any(|record| {
         matches!(

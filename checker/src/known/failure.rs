@@ -4,9 +4,12 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Likeness, Symptom};
-use crate::history::is_default;
-use crate::verdict::{Circumstances, FailurePhase, Finding, Guarantee, Judgement, Verdict};
+use crate::checks::crash_message;
+use crate::history::{CrashProblem, is_default};
+use crate::verdict::{
+    Circumstances, FailurePhase, Finding, FindingKind, Guarantee, Judgement, Verdict,
+    constant_words,
+};
 
 const FAILED_STEP: &str = "failed-step";
 
@@ -38,7 +41,6 @@ impl Failure {
     }
 
     /// The violations, and the first step that failed if that kept a guarantee from being tested.
-    #[doc(hidden)]
     pub fn with_failed_step(judgement: &Judgement) -> Vec<Self> {
         let findings = judgement.checks.iter().flat_map(|check| &check.findings);
         let step = findings
@@ -85,41 +87,52 @@ impl Failure {
         })
     }
 
+    /// The failure of one bad crash state. It is equal for all states of a window.
+    pub fn of_crash_state(problem: &CrashProblem) -> Self {
+        let mut failure = Self {
+            guarantee: Some(Guarantee::Recovers),
+            kind: [problem.kind.clone(), String::new(), problem.field.clone()],
+            ..Self::default()
+        };
+        // The last log line of a member that hangs is arbitrary.
+        if problem.kind != FindingKind::RecoveryHang.name() {
+            failure.says = constant_words(&crash_message(problem));
+        }
+        failure
+    }
+
     pub fn is_new(&self) -> bool {
         self.known.is_empty()
     }
 
-    #[doc(hidden)]
     pub fn is_failed_step(&self) -> bool {
         self.kind[0] == FAILED_STEP
     }
 
-    pub(super) fn is_crash(&self) -> bool {
+    pub fn is_crash(&self) -> bool {
         self.guarantee == Some(Guarantee::ProcessStaysUp)
+    }
+
+    pub fn is_hang(&self) -> bool {
+        self.guarantee == Some(Guarantee::Live)
+    }
+
+    /// The request with the wrong response, or empty.
+    pub fn request(&self) -> &str {
+        &self.kind[1]
     }
 
     pub(super) fn has_bug_of(&self, other: &Self) -> bool {
         self.known.iter().any(|bug| other.known.contains(bug))
     }
 
-    pub(super) fn kind_with_field(&self) -> String {
+    pub fn kind_with_field(&self) -> String {
         let [what, _, field] = &self.kind;
         format!("{what} {field}").trim_end().to_owned()
     }
 
-    pub fn symptom(&self) -> Symptom {
-        Symptom {
-            by: self.guarantee.map_or("", Guarantee::name).to_owned(),
-            call: self.kind[1].clone(),
-            what: self.kind_with_field(),
-            says: self.says.clone(),
-            site: self.site.clone(),
-        }
-    }
-
-    /// The symptom as IDs and a hunt's findings name it: with the phase and, for a crash without a stack trace, the exit.
-    #[doc(hidden)]
-    pub fn detailed_symptom(&self) -> Symptom {
+    /// The kind as IDs and a hunt's findings name it: with the phase and, for a crash without a stack trace, the exit.
+    pub fn detailed_kind(&self) -> String {
         let Circumstances {
             phase,
             exit,
@@ -140,48 +153,11 @@ impl Failure {
             }
         }
         details.retain(|detail| !detail.is_empty());
-        let mut symptom = self.symptom();
+        let mut kind = self.kind_with_field();
         if !details.is_empty() {
-            symptom.what += &format!(" ({})", details.join(", "));
+            kind += &format!(" ({})", details.join(", "));
         }
-        symptom
-    }
-
-    /// Whether two failures have the same symptom, known bugs and member role. A detail that either run did not record
-    /// is ignored.
-    pub fn is(&self, other: &Self) -> bool {
-        // One known bug can crash in several functions.
-        if self.is_new() {
-            self.matches(other)
-        } else {
-            self.is_across_releases(other)
-        }
-    }
-
-    /// As [`is`](Self::is), for runs of different releases, whose functions may have different names.
-    pub fn is_across_releases(&self, other: &Self) -> bool {
-        self.matches(&Self {
-            site: String::new(),
-            ..other.clone()
-        })
-    }
-
-    fn matches(&self, other: &Self) -> bool {
-        let same_bug = self.is_new() && other.is_new() || self.has_bug_of(other);
-        let same_role = self.role == other.role || self.role.is_empty() || other.role.is_empty();
-        self.likeness(other) == Likeness::Same && same_bug && same_role
-    }
-}
-
-impl From<&Symptom> for Failure {
-    fn from(symptom: &Symptom) -> Self {
-        Self {
-            guarantee: symptom.by.parse().ok(),
-            kind: [symptom.what.clone(), symptom.call.clone(), String::new()],
-            says: symptom.says.clone(),
-            site: symptom.site.clone(),
-            ..Self::default()
-        }
+        kind
     }
 }
 
@@ -196,6 +172,7 @@ fn without_numbers(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::known::Likeness;
     use crate::verdict::{CheckReport, Kind, Known};
 
     /// Builds a verdict from findings, each specified by its kind, role, last log message and known bug.
@@ -229,48 +206,28 @@ mod tests {
         }
     }
 
-    fn same(one: &Judgement, other: &Judgement) -> bool {
-        Failure::of(one)[0].is(&Failure::of(other)[0])
+    fn failure(found: (&str, &str, &str, Option<&str>)) -> Failure {
+        Failure::of(&judged(&[found])).remove(0)
     }
 
     #[test]
     fn runs_are_compared_by_findings_not_by_guarantee() {
-        let crash = judged(&[("exit", "voter", "index 3 out of range at 0xc0", None)]);
-        for (found, is_same) in [
-            (
-                ("exit", "voter", "index 7 out of range at 0xfe", None),
-                true,
-            ),
-            (("exit", "", "", None), true),
-            (("exit", "voter", "nil pointer", None), false),
-            (("exit", "learner", "index 3 out of range", None), false),
-            (("fatal-line", "voter", "index 3 out of range", None), false),
-            (
-                ("exit", "voter", "index 3 out of range", Some("etcd #1")),
-                false,
-            ),
+        let crash = failure(("exit", "voter", "index 3 out of range at 0xc0", None));
+        for (kind, says, is_same) in [
+            ("exit", "index 7 out of range at 0xfe", true),
+            ("exit", "", true),
+            ("exit", "nil pointer", false),
+            ("fatal-line", "index 3 out of range at 0xc0", false),
         ] {
-            assert_eq!(same(&crash, &judged(&[found])), is_same, "{found:?}");
+            let likeness = crash.likeness(&failure((kind, "voter", says, None)));
+            assert_eq!(likeness == Likeness::Same, is_same, "{kind} {says}");
         }
     }
 
     #[test]
-    fn new_crashes_with_one_message_differ_by_function_except_across_releases() {
-        let crash = |site: &str| {
-            let mut run = judged(&[("exit", "", "panic: runtime error: nil pointer", None)]);
-            run.checks[0].findings[0].facts.site = site.into();
-            Failure::of(&run).remove(0)
-        };
-        assert!(!crash("wal.Save").is(&crash("auth.Check")));
-        assert!(crash("wal.Save").is(&crash("")));
-        assert!(crash("wal.Save").is_across_releases(&crash("storage/wal.Save")));
-    }
-
-    #[test]
     fn a_finding_attributed_by_scenario_is_not_new() {
-        let found = [("exit", "voter", "", None)];
-        let new = judged(&found);
-        let mut known = judged(&found);
+        let mut known = judged(&[("exit", "voter", "", None)]);
+        assert!(Failure::of(&known)[0].is_new());
         known.new = 0;
         known.known = ["etcd #1", "etcd #2"]
             .map(|issue| Known {
@@ -279,8 +236,8 @@ mod tests {
                 ..Known::default()
             })
             .into();
-        assert!(!same(&new, &known));
-        let one = judged(&[("exit", "voter", "", Some("etcd #2"))]);
-        assert!(same(&known, &one), "one of those that it can be");
+        let known = Failure::of(&known).remove(0);
+        assert!(!known.is_new());
+        assert!(known.has_bug_of(&failure(("exit", "voter", "", Some("etcd #2")))));
     }
 }

@@ -1,10 +1,8 @@
 //! Fingerprints, with which a signature matches a crash site, a message or a request without disclosing it.
 
-use super::symptom::innermost_function;
-
 /// The FNV-1a hash of the innermost function of a crash site, in hexadecimal.
 pub fn fingerprint(site: &str) -> String {
-    fingerprint_of_text(innermost_function(site))
+    fingerprint_of_text(site.split(" < ").next().unwrap_or_default())
 }
 
 pub(super) fn fingerprint_of_text(text: &str) -> String {
@@ -15,7 +13,6 @@ pub(super) fn fingerprint_of_text(text: &str) -> String {
 }
 
 /// Whether a text has the form of a fingerprint.
-#[doc(hidden)]
 pub fn is_fingerprint(text: &str) -> bool {
     text.len() == 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }

@@ -15,7 +15,6 @@ const GENERIC_REASONS: [&str; 4] = [
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[doc(hidden)]
 pub enum Likeness {
     Unrelated,
     /// The failures are of one sort, such as two crashes in different functions.
@@ -25,7 +24,6 @@ pub enum Likeness {
     Same,
 }
 
-#[doc(hidden)]
 impl Failure {
     /// How closely `other` repeats this failure.
     pub fn likeness(&self, other: &Self) -> Likeness {
@@ -62,6 +60,63 @@ impl Failure {
         }
     }
 
+    /// Whether this failure belongs in an issue about `headline`, which is a failure of the same run.
+    ///
+    /// A known bug has all its symptoms, but its crash states stand apart, since they need other runs and commands. A run
+    /// cannot tell a new failure's consequences from a second bug, so a new failure keeps to its guarantee.
+    pub fn is_symptom_of(&self, headline: &Self) -> bool {
+        use Guarantee as G;
+        if !self.is_new() && !headline.is_new() {
+            return self.has_bug_of(headline) && self.is_crash_state() == headline.is_crash_state();
+        }
+        match headline.likeness(self) {
+            Likeness::Same => true,
+            Likeness::Variant if self.guarantee == headline.guarantee => {
+                // The kinds of these guarantees are views of one damaged or stuck member.
+                let is_of_state = matches!(
+                    self.guarantee,
+                    Some(G::Converges | G::Durable | G::AuthConsistent | G::Live)
+                );
+                is_of_state || self.kind[0] == headline.kind[0]
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether a hunt counts both failures as one finding. It also joins crashes that state the same reason.
+    pub fn is_same_finding(&self, other: &Self) -> bool {
+        self.likeness(other) == Likeness::Same
+            || self.is_crash() && other.is_crash() && self.has_reason_of(other)
+    }
+
+    /// Whether runs on two releases had the same failure. Crashes must be in one place: with stack traces, the function is
+    /// the same, was moved to another package, or was renamed under the same caller.
+    pub fn is_same_across_releases(&self, other: &Self) -> bool {
+        if !(self.is_crash() && other.is_crash()) {
+            return self.likeness(other) == Likeness::Same;
+        }
+        let names =
+            |failure| -> Vec<_> { stack(failure).into_iter().map(without_package).collect() };
+        match of_crashes(self, other) {
+            Likeness::Same => true,
+            Likeness::Variant => {
+                let mut frames = names(self).into_iter().zip(names(other)).take(2);
+                frames.any(|(our_name, their_name)| our_name == their_name)
+            }
+            Likeness::Related | Likeness::Unrelated => false,
+        }
+    }
+
+    /// Whether the messages of two crashes state the same specific reason.
+    fn has_reason_of(&self, other: &Self) -> bool {
+        reason(&self.says)
+            .is_some_and(|own| Some(own) == reason(&other.says) && !GENERIC_REASONS.contains(&own))
+    }
+
+    pub fn is_crash_state(&self) -> bool {
+        self.guarantee == Some(Guarantee::Recovers)
+    }
+
     /// Which of these checks notices a diverged member depends on what clients happened to ask it.
     pub fn is_wrong_data(&self) -> bool {
         matches!(
@@ -75,7 +130,7 @@ fn agree(ours: &str, theirs: &str) -> bool {
     ours == theirs || ours.is_empty() || theirs.is_empty()
 }
 
-/// A failure that was made from a [`Symptom`](super::Symptom) has its kind and its field in one text.
+/// A failure that was read from a hunt's finding has its kind and its field in one text.
 fn has_same_kind(ours: &Failure, theirs: &Failure) -> bool {
     ours.kind[1] == theirs.kind[1] && ours.kind_with_field() == theirs.kind_with_field()
 }
@@ -96,17 +151,13 @@ fn of_crashes(ours: &Failure, theirs: &Failure) -> Likeness {
     let has_stacks = stacks.iter().all(|stack| !stack.is_empty());
     // One log may have been cut off before its stack trace.
     let is_cut_off = stacks[0].is_empty() != stacks[1].is_empty();
-    if has_stacks && stacks[0][0] == stacks[1][0]
-        || is_cut_off && has_same_reason(&ours.says, &theirs.says)
-    {
+    if has_stacks && stacks[0][0] == stacks[1][0] || is_cut_off && ours.has_reason_of(theirs) {
         return Likeness::Same;
     }
     let has_same_message = agree(&ours.says, &theirs.says);
     if has_stacks {
         // A release may move a function to another package.
-        let [our_name, their_name] =
-            stacks.map(|stack| stack[0].split_once('.').map(|(_, name)| name));
-        let is_moved = our_name.is_some() && our_name == their_name;
+        let is_moved = without_package(stacks[0][0]) == without_package(stacks[1][0]);
         let is_specific = !ours.says.is_empty()
             && ours.says == theirs.says
             && reason(&ours.says).is_none_or(|own| !GENERIC_REASONS.contains(&own));
@@ -127,12 +178,12 @@ fn of_crashes(ours: &Failure, theirs: &Failure) -> Likeness {
     }
 }
 
-fn stack(failure: &Failure) -> Vec<&str> {
-    failure.site.split_terminator(" < ").collect()
+fn without_package(function: &str) -> &str {
+    function.split_once('.').map_or(function, |(_, name)| name)
 }
 
-pub(super) fn has_same_reason(ours: &str, theirs: &str) -> bool {
-    reason(ours).is_some_and(|own| Some(own) == reason(theirs) && !GENERIC_REASONS.contains(&own))
+fn stack(failure: &Failure) -> Vec<&str> {
+    failure.site.split_terminator(" < ").collect()
 }
 
 /// The start of a crash message, up to the first colon or bracket.
@@ -309,6 +360,62 @@ mod tests {
         ] {
             assert_eq!(ours.likeness(&theirs), expected, "{ours:?} {theirs:?}");
             assert_eq!(theirs.likeness(&ours), expected, "{theirs:?} {ours:?}");
+        }
+    }
+
+    /// A crash as a hunt stores it, without its circumstances.
+    fn stored_crash(says: &str, site: &str) -> Failure {
+        Failure {
+            says: says.into(),
+            site: site.into(),
+            ..violation(Guarantee::ProcessStaysUp, "")
+        }
+    }
+
+    #[test]
+    fn crashes_are_the_same_by_function_or_by_reason() {
+        let first = stored_crash(
+            "cannot open: no such file",
+            "wal.Open < etcdserver.NewServer",
+        );
+        for (says, site) in [
+            ("cannot open: is a directory", "snap.Load"),
+            // The log was cut off before the stack trace.
+            ("panic: cannot open [recovered]", ""),
+            ("panic: index out of range", "wal.Open < etcdserver.apply"),
+        ] {
+            assert!(first.is_same_finding(&stored_crash(says, site)), "{says}");
+        }
+        let nil = |site| stored_crash("panic: runtime error: nil pointer", site);
+        assert!(!nil("wal.Save").is_same_finding(&nil("auth.Check")));
+        assert!(!first.is_same_finding(&nil("wal.Save")));
+    }
+
+    #[test]
+    fn crashes_of_two_releases_are_alike_only_by_their_frames() {
+        let nil = |site| stored_crash("panic: runtime error: nil pointer", site);
+        let lease = |site| stored_crash("panic: lease not found: gone", site);
+        for (ours, theirs, is_like) in [
+            (nil("wal.Save < a.b"), nil("wal.Save < c.d"), true),
+            (nil("wal.Save"), nil("storage.Save"), true),
+            (lease("a.Old < a.apply"), lease("a.New < b.apply"), true),
+            (lease("a.Old < a.apply"), lease(""), true),
+            (lease("a.Old < a.apply"), lease("a.New < a.start"), false),
+            (nil("wal.Save < a.b"), nil("auth.Check < a.b"), false),
+            (nil("wal.Save"), lease("a.Old"), false),
+            (nil("wal.Save"), lease(""), false),
+            (nil(""), lease(""), false),
+        ] {
+            assert_eq!(
+                ours.is_same_across_releases(&theirs),
+                is_like,
+                "{ours:?} {theirs:?}"
+            );
+            assert_eq!(
+                theirs.is_same_across_releases(&ours),
+                is_like,
+                "{theirs:?} {ours:?}"
+            );
         }
     }
 }

@@ -13,8 +13,7 @@
 //! | attribution | the assignment of a run's violations to [`KnownBug`]s; what remains is new |
 //! | excuse | a cause, with the members, the time and the part of the state whose violations it explains |
 //! | [`MemberRelease`] | the release that a member ran, which limits the bugs that its findings can be |
-//! | [`Symptom`] | a finding without its keys, revisions, members and times |
-//! | [`Failure`] | a symptom with its circumstances and attribution, for comparing runs |
+//! | [`Failure`] | a finding without its keys, revisions, members and times, for comparing runs |
 //! | likeness | how closely one failure repeats another |
 //! | target | the failures that reruns look for, and those that they ignore |
 //! | [`DiskSymptom`] | a symptom in a member's files |
@@ -23,10 +22,10 @@ mod attribution;
 mod context;
 pub(crate) mod defects;
 mod detection;
+mod disk_symptom;
 mod excuse;
 mod failure;
 mod fingerprints;
-#[doc(hidden)]
 pub mod fixed;
 mod likeness;
 mod members;
@@ -34,7 +33,6 @@ mod preconditions;
 mod releases;
 pub(crate) mod revocations;
 mod signature;
-mod symptom;
 mod target;
 
 pub use crate::run::MemberRelease;
@@ -44,6 +42,7 @@ pub(crate) use attribution::{
 pub use attribution::{Frequency, KnownBug};
 pub use context::has_served;
 pub(crate) use context::with_context;
+pub use disk_symptom::DiskSymptom;
 pub(crate) use excuse::{Excuse, Part, Rejudged, Violation};
 pub use failure::Failure;
 pub use fingerprints::{fingerprint, is_fingerprint};
@@ -52,5 +51,4 @@ pub(crate) use members::{Members, Names, involved, leader_before, with_copies};
 pub use preconditions::{PRECONDITIONS, Precondition, writes_with_rejectable_read};
 pub(crate) use preconditions::{loses_power, select_effects, select_preconditions};
 pub use signature::{AFTER_MEMBERSHIP_CHANGE, Signature};
-pub use symptom::{DiskSymptom, Symptom};
 pub use target::{Relation, Target};

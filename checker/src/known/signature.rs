@@ -122,7 +122,6 @@ impl Signature {
 
     /// Describes a bug's defect, and the events that must precede it, as an element of
     /// [`KnownBug::shows`](super::KnownBug::shows).
-    #[doc(hidden)]
     pub fn of_defect(symptom: DefectSymptom, after: &[String]) -> Self {
         Self {
             what: vec![DEFECT.to_owned()],
@@ -158,7 +157,6 @@ impl Signature {
     }
 
     /// Whether the signature allows a crash in these functions.
-    #[doc(hidden)]
     pub fn has_site(&self, site: &str) -> bool {
         site.contains(&self.site) || fingerprint(site) == self.site
     }
@@ -265,7 +263,6 @@ impl Signature {
     }
 
     /// Whether a finding has this signature's symptom, and the run's records meet its preconditions.
-    #[doc(hidden)]
     pub fn matches(&self, run: &Run<'_>, guarantee: Guarantee, finding: &Finding) -> bool {
         self.match_finding(run, guarantee, finding).is_some()
     }
@@ -610,9 +607,7 @@ mod tests {
                 vec![put("a", 2), (member, request.clone(), outcome.clone())],
                 steps,
             );
-            let mut hash = finding("hash", &[]);
-            // Older hunts claimed the precondition for any rejected transaction.
-            hash.facts.after.push("refused-read-in-txn".into());
+            let hash = finding("hash", &[]);
             let found = by(
                 json!({"what": "hash", "after": "refused-read-in-txn"}),
                 &recorded,

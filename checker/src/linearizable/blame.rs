@@ -205,7 +205,10 @@ pub(super) fn add(list: &mut Vec<Finding>, finding: Finding) {
         }
     };
     match list.iter_mut().find(same) {
-        Some(known) => known.more += 1 + finding.more,
+        Some(known) => {
+            known.more += 1 + finding.more;
+            known.add_repeats(finding.arrivals());
+        }
         None => list.push(finding),
     }
 }

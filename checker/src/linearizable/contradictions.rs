@@ -199,7 +199,20 @@ impl DirectChecks<'_, '_> {
         };
         let room = self.found.len() < 4 * FINDINGS_MAX;
         match self.found.iter_mut().find(same) {
-            Some(group) => group.first.more += 1,
+            Some(group) => {
+                group.first.more += 1;
+                // If either of two members may be the faulty one, a report needs the responses of both.
+                let last_response = |member: &String| {
+                    let cited = ops.iter().map(|op| self.explainer.op(*op));
+                    cited
+                        .filter(|op| op.member == member)
+                        .map(|op| op.until)
+                        .max()
+                };
+                group
+                    .first
+                    .add_repeats(members.iter().filter_map(last_response));
+            }
             None if room => {
                 let mut first = explain(&self.explainer);
                 first.kind = Some(named);

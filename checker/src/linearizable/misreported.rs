@@ -30,7 +30,7 @@ pub(super) fn corrected(history: &[Record], writes: &[MisreportedWrite<'_>]) -> 
     history
 }
 
-pub(super) fn finding(first: &MisreportedWrite<'_>, more: usize) -> Finding {
+pub(super) fn finding(first: &MisreportedWrite<'_>, later: &[MisreportedWrite<'_>]) -> Finding {
     let MisreportedWrite {
         op,
         key,
@@ -57,7 +57,8 @@ pub(super) fn finding(first: &MisreportedWrite<'_>, more: usize) -> Finding {
         .of_key(key)
         .of_revisions(&[reported, actual])
         .seen(op.latest())
-        .again(more);
+        .again(later.len());
+    finding.add_repeats(later.iter().map(|write| write.op.latest()));
     finding.kind = Some(Kind::new(FindingKind::WriteRevision));
     finding.facts.general_kind = Some(Kind::new(FindingKind::DuplicateRevision));
     finding

@@ -71,7 +71,6 @@ pub(crate) use carry::{end_of_segment, payload};
 pub use dense::{Dense, Ordered};
 pub(crate) use dropped::{WHY as DROPPED_WRITE, add as add_dropped_write, has_stray_event};
 pub use operation::OperationId;
-#[doc(hidden)]
 pub use position::{Observed, Position};
 pub(crate) use rounds::has_order_with;
 pub(crate) use tolerance::Protection;
@@ -234,7 +233,7 @@ fn judge(
         Outcome::Inconclusive { why, .. } => (Vec::new(), rest_with(Err(why))),
         Outcome::Violated { witness, rest } => (witness, rest),
     };
-    witness.insert(0, misreported::finding(first, misreported.len() - 1));
+    witness.insert(0, misreported::finding(first, &misreported[1..]));
     sort_by_harm(&mut witness, false);
     for write in &misreported {
         rest.left_out

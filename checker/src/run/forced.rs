@@ -54,7 +54,7 @@ impl Call<'_> {
     }
 }
 
-/// What the final history makes of a request of the old cluster.
+/// The place of an old cluster's request in the final history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     Kept,

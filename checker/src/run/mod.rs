@@ -20,7 +20,6 @@ mod op;
 mod optional;
 mod pairing;
 mod recorded;
-#[doc(hidden)]
 pub mod released;
 mod restore;
 mod rollbacks;
@@ -141,10 +140,8 @@ pub struct Run<'a> {
     /// Responses that the linearizability check excluded. The other checks do not use them as evidence.
     pub left_out: LeftOut,
     /// Stops the searches of callers that take only a run. [`judge`](crate::judge::judge) has a flag in its options.
-    #[doc(hidden)]
     pub stop: Option<Arc<AtomicBool>>,
     /// The entries that bear on violations which no request explains, in the order of their indexes.
-    #[doc(hidden)]
     pub wal: Vec<WalEntry>,
     /// What the lease check must report about the expiries that the linearizability check needed.
     pub(crate) early_expiry: Option<Box<Finding>>,
@@ -295,7 +292,6 @@ impl<'a> Run<'a> {
     }
 
     /// The holds of `delay_threads` steps.
-    #[doc(hidden)]
     pub fn holds(&self) -> impl Iterator<Item = &'a HeldThread> + use<'a> {
         self.all_holds().filter(|held| !held.function.is_empty())
     }
@@ -310,7 +306,6 @@ impl<'a> Run<'a> {
     }
 
     /// The holds that began before a time and ended at most a second before it, the latest first.
-    #[doc(hidden)]
     pub fn holds_before(&self, at: u64) -> Vec<&'a HeldThread> {
         let earliest_end = at.saturating_sub(1_000_000_000);
         let mut holds: Vec<_> = self
@@ -338,7 +333,6 @@ impl<'a> Run<'a> {
     }
 
     /// The steps of this segment whose expectations were skipped, each with the reason.
-    #[doc(hidden)]
     pub fn unchecked_steps(&self) -> BTreeMap<usize, &'a str> {
         let observations = self.recorded.observations.list.iter();
         let steps: BTreeMap<_, _> = observations

@@ -38,7 +38,7 @@ impl<'a> Op<'a> {
     }
 
     /// The Raft term in the response's header.
-    pub(crate) fn term(&self) -> Option<u64> {
+    pub fn term(&self) -> Option<u64> {
         Some(self.response()?.header()?.raft_term)
     }
 
@@ -48,7 +48,7 @@ impl<'a> Op<'a> {
         rule().is_some_and(|rule| rule.stage == Stage::AtApply)
     }
 
-    pub fn lock_request(&self) -> Option<&'a LockRequest> {
+    pub(crate) fn lock_request(&self) -> Option<&'a LockRequest> {
         match self.request {
             Request::Lock(call) => Some(call),
             _ => None,

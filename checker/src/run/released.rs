@@ -189,7 +189,7 @@ pub fn is_note_of_test(record: &ObservationRecord) -> bool {
 }
 
 /// The outcome of an expectation, from its description before format 1.9.
-pub fn expectation_outcome(observed: &str) -> Option<ExpectationOutcome> {
+pub(crate) fn expectation_outcome(observed: &str) -> Option<ExpectationOutcome> {
     if observed == "success" {
         return Some(ExpectationOutcome::Success);
     }

@@ -13,7 +13,6 @@ use crate::history::{
 
 /// One step of a run, or one hit of an armed fault. Times are in nanoseconds since the start of the run.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RecordedStep<'a> {
     /// The position in the plan, from 0.
     pub index: usize,
@@ -70,7 +69,6 @@ impl RecordedStep<'_> {
 }
 
 /// The steps in the order of their first records. `observations` have their results.
-#[doc(hidden)]
 pub fn pair_steps<'a>(
     faults: impl IntoIterator<Item = &'a FaultRecord>,
     observations: &[ObservationRecord],

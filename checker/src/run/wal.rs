@@ -15,7 +15,6 @@ const STATUS_LAG_NS: u64 = 1_000_000_000;
 /// A committed entry of the members' WALs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct WalEntry {
     pub index: u64,
     pub term: u64,
@@ -68,7 +67,6 @@ impl WalEntry {
 }
 
 /// The revision of a finding that no request explains.
-#[doc(hidden)]
 pub fn unexplained_revision(finding: &Finding) -> Option<i64> {
     if finding.finding_kind()? == FindingKind::PhantomRevision {
         finding.revisions.iter().copied().min()
@@ -79,7 +77,6 @@ pub fn unexplained_revision(finding: &Finding) -> Option<i64> {
 
 impl Run<'_> {
     /// The lease of a finding that is about its loss.
-    #[doc(hidden)]
     pub fn lost_lease(&self, finding: &Finding) -> Option<i64> {
         if !matches!(
             finding.finding_kind()?,
@@ -98,7 +95,6 @@ impl Run<'_> {
     }
 
     /// The entry that made a finding's unexplained revision, or revoked its lost lease.
-    #[doc(hidden)]
     pub fn wal_entry_of(&self, finding: &Finding) -> Option<&WalEntry> {
         if let Some(revision) = unexplained_revision(finding) {
             return self
@@ -116,7 +112,6 @@ impl Run<'_> {
     }
 
     /// Whether an entry revokes a lease that no request had tried to revoke by then.
-    #[doc(hidden)]
     pub fn is_unrequested_revocation(&self, entry: &WalEntry) -> bool {
         let applied = self.applied_at(entry).unwrap_or(u64::MAX);
         entry.revoked_lease.is_some_and(|lease| {
@@ -128,7 +123,6 @@ impl Run<'_> {
     }
 
     /// The revocations that a former leader proposed by itself, in the order of the WAL.
-    #[doc(hidden)]
     pub fn deposed_revocations(&self) -> impl Iterator<Item = &WalEntry> {
         self.wal
             .iter()
@@ -136,7 +130,6 @@ impl Run<'_> {
     }
 
     /// When a Status response first showed that a member had applied an entry.
-    #[doc(hidden)]
     pub fn applied_at(&self, entry: &WalEntry) -> Option<u64> {
         let has_applied = |op: &&Op<'_>| matches!(op.response(), Some(Response::Status(status)) if status.raft_applied_index >= entry.index);
         self.ops.iter().filter(has_applied).map(Op::latest).min()

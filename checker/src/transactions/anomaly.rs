@@ -220,7 +220,7 @@ impl Anomaly {
         }
     }
 
-    pub fn weakest_ruled_out(&self) -> &'static [Model] {
+    pub(crate) fn weakest_ruled_out(&self) -> &'static [Model] {
         match self {
             Self::Internal { .. } => &[Model::ReadAtomic],
             Self::DuplicateElements { .. }

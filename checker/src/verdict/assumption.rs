@@ -8,7 +8,6 @@ use crate::history::UnmodelledEffect;
 /// A condition without which a rule's finding may be only a consequence of something else.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum Assumption {
     /// Every member has the keys and revisions that the acknowledged writes produce.
     IntactData,
@@ -24,7 +23,7 @@ pub enum Assumption {
 
 impl Guarantee {
     /// Whether a request with this effect can make the guarantee's check report a false violation.
-    pub fn is_limited_by(self, effect: UnmodelledEffect) -> bool {
+    pub(crate) fn is_limited_by(self, effect: UnmodelledEffect) -> bool {
         use Guarantee as G;
         match effect {
             UnmodelledEffect::Nothing => false,

@@ -7,7 +7,6 @@ use crate::history::{CrashWindow, FileOperation, Loss, is_default};
 /// Every field is empty if it does not apply to the failure, and in verdicts before format 1.12.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Circumstances {
     /// When a member crashed or hung.
     #[serde(skip_serializing_if = "is_default")]
@@ -37,7 +36,6 @@ pub struct Circumstances {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum FailurePhase {
     /// The cluster never served clients.
     Startup,
@@ -77,7 +75,6 @@ pub(crate) struct FileChange {
 }
 
 impl WindowIdentity {
-    #[doc(hidden)]
     pub fn of(window: &CrashWindow) -> Self {
         let change = |operation: &FileOperation, what| FileChange {
             what,
@@ -100,7 +97,6 @@ impl WindowIdentity {
 
     /// Names each operation by its innermost caller that two builds have in common, so that a refactoring does not make an
     /// old window look new.
-    #[doc(hidden)]
     pub fn keep_common_caller(&mut self, is_common: impl Fn(&String) -> bool) {
         let changes = match &mut self.lost {
             Lost::Nothing { ends, .. } => ends.as_mut_slice(),
@@ -115,7 +111,6 @@ impl WindowIdentity {
 }
 
 /// Removes what differs from run to run in a message: indexes, addresses, IDs, durations and members' names.
-#[doc(hidden)]
 pub fn constant_words(text: &str) -> String {
     let mut words = Vec::new();
     let mut follows_number = false;

@@ -23,7 +23,6 @@ pub struct Coverage {
 
 /// A rule that the store or its configuration turned off.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RuleOff {
     pub rule: String,
     pub why: String,
@@ -68,12 +67,7 @@ impl Coverage {
         add(&mut self.judged, None, count, what, "");
     }
 
-    /// Counts cases without a [`Gap`], which change no verdict. Checks use [`Self::add_gap`].
-    pub fn add_not_judged(&mut self, count: usize, what: &str, why: &str) {
-        add(&mut self.not_judged, None, count, what, why);
-    }
-
-    pub fn add_gap(&mut self, gap: Gap, count: usize, what: &str, why: &str) {
+    pub(crate) fn add_gap(&mut self, gap: Gap, count: usize, what: &str, why: &str) {
         add(&mut self.not_judged, Some(gap), count, what, why);
     }
 
@@ -86,7 +80,6 @@ impl Coverage {
     }
 
     /// Whether a reason for an inconclusive verdict is only a gap, whose text does not name its check.
-    #[doc(hidden)]
     pub fn has_open_gap(&self, reason: &Finding) -> bool {
         self.open_gaps().any(|gap| gap.title == reason.title)
     }

@@ -7,7 +7,6 @@ macro_rules! finding_kinds {
     ($($topic:literal { $($variant:ident $name:literal $meaning:literal;)+ })+) => {
         /// The way in which a guarantee is violated. Files store its name as [`Kind::what`](super::Kind::what).
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        #[non_exhaustive]
         pub enum FindingKind { $($(#[doc = $meaning] $variant,)+)+ }
 
         impl FindingKind {
@@ -113,6 +112,7 @@ finding_kinds! {
         Hash "hash" "members report different hashes; in a hunt also a hash that changes at a restart";
         Compaction "compaction" "members are compacted to different revisions";
         Downgrade "downgrade" "members disagree on the downgrade in progress";
+        State "state" "members differ in their `authRevision`, `alarms` or `leases` (the field says which); in a hunt, also users, roles or member lists differ, or any of these changes at a restart";
     }
     "Watches" {
         Filtered "filtered" "a watch delivered an event outside its keys, event types or revisions";
@@ -183,6 +183,7 @@ finding_kinds! {
         Probe "probe" "a member allows or denies a request contrary to the user's permissions";
         Login "login" "a member rejects a login that other members accept";
         Accounts "accounts" "members list different users or roles";
+        TokenRejected "token-rejected" "a member rejects the tokens that it has just issued";
     }
     "Membership" {
         Differs "differs" "members return different member lists";
@@ -226,6 +227,7 @@ finding_kinds! {
         Behind "behind" "a member did not catch up after all faults were healed";
         StartupHang "startup-hang" "a new cluster did not start to serve";
         ShutdownHang "shutdown-hang" "a member did not exit after SIGTERM, and no fault explains it";
+        NeverSucceeds "never-succeeds" "a kind of request keeps failing on members that serve writes, and never succeeds";
     }
     "Limits" {
         Limit "limit" "a measurement is outside a limit (the field is its name)";
@@ -234,11 +236,6 @@ finding_kinds! {
     }
     "Hunts only" {
         Hangs "hangs" "a request gets no response although the members serve other requests";
-    }
-    "Convergence" {
-        State "state" "members differ in their `authRevision`, `alarms` or `leases` (the field says which); in a hunt, also users, roles or member lists differ, or any of these changes at a restart";
-    }
-    "Hunts only" {
         InTxn "in-txn" "a request gets a different response inside a transaction";
         Restarted "restarted" "a request gets a different response if members restart before it";
         WithoutRefused "without-refused" "a request gets a different response if earlier rejected requests are left out";
@@ -252,15 +249,6 @@ finding_kinds! {
         LostVote "lost-vote" "a member voted before its vote was durable, or forgets it in a restart";
         LostEntries "lost-entries" "a member acknowledged entries to a leader before they were durable, or lacks them after a restart";
         EarlyResponse "early-response" "a write was acknowledged to a client before it was durable on a majority";
-    }
-    // New kinds go last, so that released variants keep their discriminants. A topic may be repeated.
-    "Consistency of auth" {
-        TokenRejected "token-rejected" "a member rejects the tokens that it has just issued";
-    }
-    "Liveness" {
-        NeverSucceeds "never-succeeds" "a kind of request keeps failing on members that serve writes, and never succeeds";
-    }
-    "Crash states" {
         WrongCommit "wrong-commit" "two commits of a database have the same consistent index and different rows (the field is the bucket)";
         MissingSync "missing-sync" "a file or its rename was not synced before a later operation relied on it (field `data` or `rename`)";
         WrongSnapshot "wrong-snapshot" "two Raft snapshots list different voters or learners, although no membership change lies between them";
@@ -270,7 +258,7 @@ finding_kinds! {
 impl FindingKind {
     /// For a harmless special case, from which clients recover without losing anything, returns the general, harmful
     /// kind.
-    pub fn harmful_form(self) -> Option<Self> {
+    pub(crate) fn harmful_form(self) -> Option<Self> {
         match self {
             Self::StaleTxn => Some(Self::LostWrite),
             Self::LateProgress | Self::WatchHeader => Some(Self::Bookmarkable),

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 /// Why cases were not judged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum Gap {
     /// The store, its configuration or the plan does not expose what the rule needs.
     NotExposed,
@@ -27,7 +26,7 @@ pub enum Gap {
 
 impl Gap {
     /// The only gaps with which a guarantee can hold. `docs/guarantees.md` lists them.
-    pub const TOLERATED: &[Self] = &[
+    pub(crate) const TOLERATED: &[Self] = &[
         Self::NotExposed,
         Self::NothingToJudge,
         Self::Ambiguous,

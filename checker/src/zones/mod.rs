@@ -1,38 +1,19 @@
 //! A linearizability check for registers whose written values are unique. It does not use revisions, so it can
 //! cross-check the [revision order](crate::linearizable).
 //!
-//! P. B. Gibbons and E. Korach, *Testing Shared Memories*, SIAM J. Comput. 26(4), 1997, section on
-//! known read mappings: if each value is written once, a read identifies the write that it saw. A *cluster* is a write
-//! with its reads, and no other write may come between them. An operation precedes another if it returned before the
-//! other was called; equal times impose no order. Let *r* be the earliest return in a cluster and *c* its latest call.
-//! Some operation of cluster A precedes one of cluster B if and only if r(A) < c(B). Then a history of one register is
-//! linearizable if and only if
+//! If each value is written once, a read identifies the write that it saw, and Gibbons and Korach's zones decide the
+//! history in O(n log n) steps. The algorithm is that of [`linearizability::models::Register`].
 //!
-//! 1. no read returned before its write was called, and every value read was written; and
-//! 2. no two clusters precede each other: not both r(A) < c(B) and r(B) < c(A).
-//!
-//! *Necessary:* clusters are contiguous in any order that explains the reads. *Sufficient:* a cycle
-//! of clusters contains two that precede each other (take the one with the latest r: all others of
-//! the cycle precede its successor, and so does the one after that). Without cycles the clusters
-//! can be ordered, each laid out as the write, then its reads by their calls.
-//!
-//! Clusters with r < c have the *forward zone* (r, c), the others the *backward zone* \[c, r\]. In
-//! those terms condition 2 says that forward zones do not overlap, and that no backward zone lies
-//! inside a forward one: sorting, one sweep, and a binary search for each backward zone, O(n log n).
-//!
-//! The initial value is a write that returned before all other operations. A write without a response has no return
-//! time. If its value is never read, it is dropped: it need not have taken effect, and no read depends on it. A read
-//! without a response is dropped too. Registers are independent, so each key is checked separately (Herlihy and Wing
-//! 1990, locality).
+//! A write without a response is dropped if its value is never read: it need not have taken effect. A read without a
+//! response is dropped too. Registers are independent, so each key is checked separately (Herlihy and Wing 1990, locality).
 
-mod clusters;
 mod cross_check;
 mod projection;
+mod registers;
 
 pub use cross_check::{CrossCheck, ENGINE, cross_check};
 pub use projection::{Counts, Projection, Value, project};
-
-use std::hash::Hash;
+pub use registers::check;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Operation<K, V> {
@@ -98,18 +79,4 @@ pub struct Figures {
 pub struct Checked {
     pub outcome: Outcome,
     pub figures: Figures,
-}
-
-/// Checks operations on any number of registers, in any order.
-///
-/// The check is exact for a register if every value read from it was written only once. Other registers are skipped
-/// and counted.
-pub fn check<K: Eq + Hash, V: Eq + Hash>(operations: &[Operation<K, V>]) -> Checked {
-    let (witnesses, figures) = clusters::Clusters::of(operations).judge(operations);
-    let outcome = if witnesses.is_empty() {
-        Outcome::Holds
-    } else {
-        Outcome::Violated { witnesses }
-    };
-    Checked { outcome, figures }
 }

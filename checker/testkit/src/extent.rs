@@ -2,7 +2,6 @@
 
 /// How many of its cases a [`sweep!`](crate::sweep) runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Extent {
     Sample,
     Full,
@@ -31,7 +30,6 @@ impl Extent {
 
 /// Declares the tests `NAME::sample` and `NAME::full` for a function `NAME` that takes an [`Extent`]. The second is ignored
 /// as slow.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! sweep {
     ($name:ident) => {

@@ -25,7 +25,6 @@ pub mod traffic;
 pub mod wgl;
 pub mod wire;
 
-#[doc(hidden)]
 pub use extent::Extent;
 pub use rng::Rng;
 

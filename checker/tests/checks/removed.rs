@@ -25,8 +25,10 @@ fn with_databases(databases: &[(&str, i64, &str)]) -> Recorded {
     sim.membership();
     let mut records = sim.finish();
     for (member, first, values) in databases {
-        let mut list = StoredRevisions::default();
-        list.first = *first;
+        let mut list = StoredRevisions {
+            first: *first,
+            ..StoredRevisions::default()
+        };
         let digest = |value| StoredRevisions::digest(b"k", Some(&[value]));
         list.digests = values.bytes().map(digest).collect();
         let effect = Effect::new(u64::MAX, member, EffectKind::StoredRevisions(list));

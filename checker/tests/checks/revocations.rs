@@ -22,14 +22,16 @@ fn with_lost_lease(proposer: &str) -> (Sim, WalEntry) {
     );
     sim.client("m2", None, put_lease("k", "v", LEASE), ALL, End::Ok);
     sim.apply(&Request::LeaseRevoke { id: LEASE }, ALL);
-    let mut entry = WalEntry::default();
-    entry.index = sim.index;
-    entry.term = sim.header("m1").raft_term;
-    entry.revoked_lease = Some(LEASE);
-    entry.revision = Some(sim.stores["m1"].revision);
-    entry.proposer = Some(proposer.into());
-    entry.leader = Some("m1".into());
-    entry.has_proposer_led = true;
+    let entry = WalEntry {
+        index: sim.index,
+        term: sim.header("m1").raft_term,
+        revoked_lease: Some(LEASE),
+        revision: Some(sim.stores["m1"].revision),
+        proposer: Some(proposer.into()),
+        leader: Some("m1".into()),
+        has_proposer_led: true,
+        ..WalEntry::default()
+    };
     sim.client("m2", None, get("k"), &[], End::Ok);
     (sim, entry)
 }

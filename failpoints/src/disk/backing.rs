@@ -7,6 +7,8 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use walkdir::WalkDir;
+
 use super::tree::{Ino, Kind, Tree};
 
 /// The backing directory, and a sibling spool directory for unlinked files that a power loss could bring back.
@@ -111,27 +113,21 @@ impl Backing {
     /// Lists the backing directory recursively, each directory before its contents.
     pub(super) fn scan(&self) -> io::Result<Vec<(PathBuf, Kind)>> {
         let mut found = Vec::new();
-        let mut todo = vec![PathBuf::new()];
-        while let Some(dir) = todo.pop() {
-            for entry in fs::read_dir(self.at(&dir))? {
-                let entry = entry?;
-                let path = dir.join(entry.file_name());
-                let kind = entry.file_type()?;
-                let kind = if kind.is_dir() {
-                    todo.push(path.clone());
-                    Kind::Directory
-                } else if kind.is_file() {
-                    Kind::File
-                } else if kind.is_symlink() {
-                    Kind::Symlink
-                } else {
+        for entry in WalkDir::new(self.at(Path::new(""))).min_depth(1) {
+            let entry = entry?;
+            let path = entry.relative_path().to_owned();
+            let kind = match entry.file_type() {
+                kind if kind.is_dir() => Kind::Directory,
+                kind if kind.is_file() => Kind::File,
+                kind if kind.is_symlink() => Kind::Symlink,
+                _ => {
                     return Err(io::Error::other(format!(
                         "{} is not a file, directory or symbolic link",
                         self.path.join(path).display()
                     )));
-                };
-                found.push((path, kind));
-            }
+                }
+            };
+            found.push((path, kind));
         }
         Ok(found)
     }

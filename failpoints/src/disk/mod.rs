@@ -66,18 +66,16 @@ mod journal;
 mod loss;
 #[cfg(test)]
 mod model;
-#[cfg(test)]
-mod model_tests;
 mod names;
 mod probe;
 mod replay;
-#[cfg(test)]
-mod replay_tests;
 mod report;
 mod resume;
 mod rule;
 mod server;
 mod shared;
+#[cfg(test)]
+mod tests;
 mod tree;
 mod volume;
 

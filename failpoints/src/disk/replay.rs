@@ -13,6 +13,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use walkdir::WalkDir;
+
 use super::backing::Backing;
 use super::content::WriteOutcome;
 use super::holes::{copy_file, is_same};
@@ -25,7 +27,6 @@ use crate::rng::SplitMix64;
 
 /// Which of the unsynced changes survive a crash right after an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub enum Crash {
     /// All survive, as when only the process dies.
     Kill,
@@ -41,7 +42,6 @@ pub enum Crash {
     Subset(u64),
     /// All survive, except for the change with this sequence number. A directory operation is lost with those that need
     /// it, and a write with all unsynced data of its file. [`Replay::crashes`] does not list these.
-    #[doc(hidden)]
     Without(u64),
 }
 
@@ -58,7 +58,6 @@ impl Crash {
 
 /// An operation that changed the files, or made something durable.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Replayed {
     /// `create`, `write`, `truncate`, `allocate`, `sync`, `mkdir`, `remove`, `rename` or `link`.
     pub verb: &'static str,
@@ -90,14 +89,13 @@ pub struct Replay {
 
 /// Copies the directories and regular files in `from` to the new directory `to`.
 pub fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
-    create_dir(to)?;
-    for entry in fs::read_dir(from)? {
+    for entry in WalkDir::new(from) {
         let entry = entry?;
-        let (kind, to) = (entry.file_type()?, to.join(entry.file_name()));
-        if kind.is_dir() {
-            copy_dir(&entry.path(), &to)?;
-        } else if kind.is_file() {
-            copy_file(&entry.path(), &to)?;
+        let to = to.join(entry.relative_path());
+        if entry.file_type().is_dir() {
+            create_dir(&to)?;
+        } else if entry.file_type().is_file() {
+            copy_file(entry.path(), &to)?;
         }
     }
     Ok(())
@@ -144,13 +142,11 @@ impl Replay {
     }
 
     /// The sequence number of the latest change to contents or directories.
-    #[doc(hidden)]
     pub fn last_change(&self) -> u64 {
         self.volume.last_seq()
     }
 
     /// The sequence numbers of the changes that are not durable yet.
-    #[doc(hidden)]
     pub fn unsynced_changes(&self) -> BTreeSet<u64> {
         let space = self.volume.space();
         let mut changes: BTreeSet<u64> = space.journal.iter().map(|change| change.seq).collect();

@@ -61,7 +61,6 @@ use crate::helper::lock;
 pub const CLIENTS: &str = "clients";
 
 /// Decides whether a proxy may use a connection that it has just opened to this port.
-#[doc(hidden)]
 pub type Admission = fn(u16) -> Pin<Box<dyn Future<Output = bool> + Send>>;
 
 /// A directed link, which carries bytes and connection attempts from one member to another.
@@ -216,7 +215,6 @@ impl PeerProxies {
     }
 
     /// Like [`new`](Self::new), but a member counts as unreachable if `admission` rejects the connection to it.
-    #[doc(hidden)]
     pub fn with_admission(admission: Admission) -> Self {
         let mut proxies = Self::new();
         proxies.admission = Some(admission);
@@ -256,7 +254,6 @@ impl PeerProxies {
     }
 
     /// Hands the proxies' ports of `from` over to `to`, whose own ports are closed. The faults on links stay with their members.
-    #[doc(hidden)]
     pub fn hand_over(&self, from: &str, to: &str, peer_port: u16, client_port: u16) {
         let mut listeners = self.listeners();
         for (clients, port) in [(None, peer_port), (Some(CLIENTS), client_port)] {

@@ -20,7 +20,6 @@ impl Handle {
     }
 
     /// Whether a process in the member's process group has the socket `inode` open.
-    #[doc(hidden)]
     pub fn holds_socket(&self, inode: u64) -> bool {
         sockets::holds(self.pid(), inode) || group_holding(&[self.pid()], inode).is_some()
     }

@@ -17,7 +17,6 @@ thread_local! {
 
 /// Clones share their total.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct ProcessorMeter {
     nanos: Arc<AtomicU64>,
 }
@@ -87,7 +86,7 @@ mod tests {
             let meter = ProcessorMeter::default();
             meter.measure(|| {
                 let child = Command::new("sh").args(["-c", script]).spawn().unwrap();
-                let process = Process::adopt(child).unwrap();
+                let process = Process::adopt(child, None).unwrap();
                 while process.is_running() {
                     std::thread::sleep(Duration::from_millis(20));
                 }

@@ -7,6 +7,7 @@
 
 mod abandoned;
 mod exit;
+mod filtered_log;
 mod group;
 mod launch;
 mod meter;
@@ -32,13 +33,14 @@ use nix::unistd::Pid;
 use tokio::sync::watch;
 
 pub use exit::CleanExit;
+use filtered_log::FilteredLog;
+pub use filtered_log::LogFilter;
 pub(crate) use group::group_holding;
 pub use launch::launcher_main;
-#[doc(hidden)]
 pub use meter::ProcessorMeter;
 pub use spawn::{SpawnError, SpawnSpec, Spawner};
 pub use stopwatch::Stopwatch;
-pub use temporary::{Temporary, remove_temporary_files};
+pub use temporary::Temporary;
 pub use timed::TimedCommand;
 pub use tree::{Descendant, Descendants, descendants};
 
@@ -164,17 +166,6 @@ impl Handle {
         self.exited().is_none()
     }
 
-    /// The total time that the process's threads were runnable but waiting for a CPU. Excludes threads that have
-    /// exited, and is zero on a kernel without scheduler statistics.
-    pub fn waited_for_processor(&self) -> Duration {
-        let threads = procfs::process::Process::new(self.pid()).and_then(|process| process.tasks());
-        let threads = threads.into_iter().flatten().flatten();
-        let waits = threads.filter_map(|thread| Some(thread.schedstat().ok()?.run_delay));
-        let nanos = waits.sum();
-        // If the process has exited, its pid may have been reused.
-        Duration::from_nanos(if self.is_running() { nanos } else { 0 })
-    }
-
     /// Waits until the process has exited and been reaped.
     pub async fn exit(&self) -> ExitStatus {
         let mut exit = self.0.exit.subscribe();
@@ -216,7 +207,7 @@ impl Process {
         self.handle.clone()
     }
 
-    fn adopt(mut child: Child) -> io::Result<Self> {
+    fn adopt(mut child: Child, log: Option<Arc<FilteredLog>>) -> io::Result<Self> {
         let Ok(pid) = i32::try_from(child.id()).map(Pid::from_raw) else {
             spawn::discard(&mut child);
             return Err(io::Error::other("the pid is out of range"));
@@ -234,7 +225,7 @@ impl Process {
         let started = reaper.stack_size(128 * 1024).spawn({
             let shared = Arc::clone(&shared);
             let meter = ProcessorMeter::current();
-            move || reap(&shared, child, &meter)
+            move || reap(&shared, child, &meter, log.as_deref())
         });
         if let Err(error) = started {
             let _ = nix::sys::signal::kill(pid, Signal::SIGKILL);
@@ -260,7 +251,12 @@ impl Drop for Process {
 
 /// Waits for the process to exit, then reaps it under the lock that guards signals, so that no signal hits a reused
 /// pid.
-fn reap(shared: &SharedProcess, mut child: Child, meter: &ProcessorMeter) {
+fn reap(
+    shared: &SharedProcess,
+    mut child: Child,
+    meter: &ProcessorMeter,
+    log: Option<&FilteredLog>,
+) {
     let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT;
     // After any other error, `Child::wait` below still gets the status.
     while waitid(Id::Pid(shared.pid), flags) == Err(Errno::EINTR) {}
@@ -276,6 +272,10 @@ fn reap(shared: &SharedProcess, mut child: Child, meter: &ProcessorMeter) {
         // The process was reaped elsewhere, so its status is lost.
         Err(_) => ExitStatus::Code(-1),
     };
+    // The log is read as soon as the exit is known.
+    if let Some(log) = log {
+        log.flush();
+    }
     state.reaped = true;
     shared.exit.send_replace(Some(status));
     drop(state);

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::fs::{File, OpenOptions};
 use std::io::{self, PipeReader, Read};
 use std::os::fd::AsFd;
+use std::os::fd::OwnedFd;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -18,6 +19,7 @@ use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
 use tokio::sync::oneshot;
 
+use super::filtered_log::{FilteredLog, LogFilter};
 use super::launch::{Mode, READY, SUBCOMMAND};
 use super::{ExitStatus, Process, Stopwatch};
 
@@ -48,6 +50,8 @@ pub struct SpawnSpec {
     pub namespaces: Vec<PathBuf>,
     /// The file to which standard output and error are appended. If empty, they are inherited from the caller.
     pub log: PathBuf,
+    /// Changes the output before it is appended to `log`. Without a filter, the process writes to the file itself.
+    pub log_filter: Option<LogFilter>,
 }
 
 impl SpawnSpec {
@@ -64,6 +68,7 @@ impl SpawnSpec {
             cwd: None,
             namespaces: Vec::new(),
             log: log.into(),
+            log_filter: None,
         }
     }
 }
@@ -141,13 +146,7 @@ impl Spawner {
         self.spawn_stopped(spec, Mode::Recorded).await
     }
 
-    /// Like [`spawn`](Self::spawn), for a process whose files are thrown away: its fsync calls do nothing.
-    pub async fn spawn_unsynced(&self, spec: SpawnSpec) -> Result<Process, SpawnError> {
-        self.attach_spawner(self.request(spec, Mode::Unsynced)?.await)
-    }
-
     /// Combines [`spawn_unsynced`](Self::spawn_unsynced) and [`spawn_paused`](Self::spawn_paused).
-    #[doc(hidden)]
     pub async fn spawn_unsynced_paused(&self, spec: SpawnSpec) -> Result<Process, SpawnError> {
         self.spawn_stopped(spec, Mode::UnsyncedPaused).await
     }
@@ -225,9 +224,19 @@ fn launch_once(spec: &SpawnSpec, mode: Mode) -> Result<Process, SpawnError> {
         .env_clear()
         .envs(spec.envs.iter().map(|(name, value)| (name, value)))
         .stdin(Stdio::from(reporter));
-    if let Some(log) = log {
-        let copy = log.try_clone().map_err(launcher_failed)?;
-        command.stdout(copy).stderr(log);
+    let mut filtered = None;
+    if let Some(file) = log {
+        let output = match spec.log_filter {
+            Some(filter) => {
+                let (log, writer) = FilteredLog::start(file, filter)
+                    .map_err(|error| SpawnError::Thread(error.to_string()))?;
+                filtered = Some(log);
+                OwnedFd::from(writer)
+            }
+            None => OwnedFd::from(file),
+        };
+        let copy = output.try_clone().map_err(launcher_failed)?;
+        command.stdout(copy).stderr(output);
     }
     if let Some(cwd) = &spec.cwd {
         command.current_dir(cwd);
@@ -255,7 +264,9 @@ fn launch_once(spec: &SpawnSpec, mode: Mode) -> Result<Process, SpawnError> {
         stop_at_exec(&child);
     }
     match failure {
-        None => Process::adopt(child).map_err(|error| SpawnError::Thread(error.to_string())),
+        None => {
+            Process::adopt(child, filtered).map_err(|error| SpawnError::Thread(error.to_string()))
+        }
         Some(error) => {
             discard(&mut child);
             Err(error)

@@ -75,14 +75,6 @@ impl Drop for Registration {
     }
 }
 
-/// Removes the files of all [`Temporary`] values, for a process that is about to exit. Other threads then block when they
-/// create or drop one.
-pub fn remove_temporary_files() {
-    let paths = paths();
-    remove(&paths);
-    std::mem::forget(paths);
-}
-
 pub(super) fn remove(paths: &[PathBuf]) {
     for path in paths {
         let _ = fs::remove_dir_all(path).or_else(|_| fs::remove_file(path));

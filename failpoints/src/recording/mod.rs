@@ -17,7 +17,6 @@ use serde::{Deserialize, Serialize};
 
 /// What a tracer records.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Options {
     /// The directory whose files are recorded.
     pub dir: PathBuf,
@@ -42,7 +41,6 @@ impl Options {
 /// A successful system call. A `file` is an inode number, which the latest [`Call::Open`] with that number defines.
 /// Paths are relative to the recorded directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Call {
     /// Opens a regular file, and creates it if it does not exist.
     Open {
@@ -105,7 +103,6 @@ pub enum Call {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Operation {
     /// The CLOCK_MONOTONIC time at which the call returned.
     pub monotonic_ns: u64,

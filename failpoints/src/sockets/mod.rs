@@ -28,7 +28,6 @@ pub(crate) fn listening_inode(port: u16) -> Option<u64> {
 }
 
 /// The inode of the socket that accepts the connections to a loopback address.
-#[doc(hidden)]
 pub fn listener_at(address: SocketAddr) -> Option<u64> {
     let exactly = match address {
         SocketAddr::V4(address) => diag::listener(address),

@@ -139,7 +139,6 @@ impl<'a> Listing<'a> {
     }
 
     /// All lines of the inlined functions whose names are `is_wanted`.
-    #[doc(hidden)]
     pub fn inlined_lines(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<ChangedLine<'a>> {
         let mut found = Vec::new();
         let mut callers: Vec<_> = self.lines.values().collect();

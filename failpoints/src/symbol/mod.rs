@@ -72,6 +72,8 @@ pub struct Symbols {
     go_version: Option<String>,
     /// The indexes in `table` that each pattern matches. A run looks the same patterns up for every process.
     matches: Mutex<HashMap<String, Vec<usize>>>,
+    /// The names that resemble each pattern without a match. Finding them compares the pattern with every function.
+    suggestions: Mutex<HashMap<String, Vec<String>>>,
     /// The line starts that have been decoded, by the entry of their function.
     line_starts: Mutex<HashMap<u64, Vec<LineStart>>>,
     /// The synchronisation points that have been found, by module.
@@ -124,6 +126,7 @@ impl Symbols {
             image,
             table,
             matches: Mutex::default(),
+            suggestions: Mutex::default(),
             line_starts: Mutex::default(),
             sync_points: Mutex::default(),
             texts: OnceLock::new(),
@@ -205,11 +208,8 @@ impl Symbols {
                 _ => return Err(self.ambiguous(pattern, &found)),
             }
         }
-        let mut nearest = Vec::new();
-        for pattern in patterns {
-            let names = self.functions().map(|function| function.name);
-            nearest.extend(pattern::nearest(&Pattern::new(pattern), names));
-        }
+        let suggestions = patterns.iter().flat_map(|pattern| self.suggest(pattern));
+        let mut nearest: Vec<_> = suggestions.collect();
         let mut seen = std::collections::HashSet::new();
         nearest.retain(|name| seen.insert(name.clone()));
         Err(SymbolError::NotFound {
@@ -220,6 +220,18 @@ impl Symbols {
                 .collect(),
             nearest,
         })
+    }
+
+    fn suggest(&self, pattern: &str) -> Vec<String> {
+        let mut known = self
+            .suggestions
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let nearest = known.entry(pattern.to_owned()).or_insert_with(|| {
+            let names = self.functions().map(|function| function.name);
+            pattern::nearest(&Pattern::new(pattern), names)
+        });
+        nearest.clone()
     }
 
     fn ambiguous(&self, pattern: &str, found: &[Function<'_>]) -> SymbolError {

@@ -110,7 +110,6 @@ impl<'a> SourceMap<'a> {
     }
 
     /// The names of all functions, including those that exist only inlined.
-    #[doc(hidden)]
     pub fn function_names(&self) -> impl Iterator<Item = &'a str> + use<'a> {
         let length = self.units.saturating_sub(self.names) as usize;
         let names = self

@@ -38,7 +38,6 @@ enum Effect {
 
 impl Symbols {
     /// The synchronisation points in the packages whose import paths start with `module`, ascending.
-    #[doc(hidden)]
     pub fn sync_points(&self, module: &str) -> Vec<LineStart> {
         let mut known = self
             .sync_points

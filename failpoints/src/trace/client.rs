@@ -100,7 +100,6 @@ impl Tracer {
 
     /// Holds some of the threads that pass these addresses, until it is disarmed. Each hold is reported by
     /// [`Event::Reached`], directly followed by [`Event::Hit`], and later by [`Event::Released`].
-    #[doc(hidden)]
     pub async fn delay(&self, addresses: Vec<u64>, delays: Delays) -> Result<ArmId, TraceError> {
         let id = self.next_id();
         for some in addresses.chunks(ADDRESSES_AT_ONCE) {
@@ -149,15 +148,9 @@ impl Tracer {
         self.request(TracerRequest::Release(id), "").await
     }
 
-    /// The time at which a fault first triggered, if the tracer has reported it. Still available after the fault is
+    /// The times at which a fault first and last triggered, if the tracer has reported it. Still available after the fault is
     /// disarmed or the process exits. The tracer reports all earlier events before each response.
-    pub fn acted(&self, id: ArmId) -> Option<Instant> {
-        self.acted_between(id).map(|(first, _)| first)
-    }
-
-    /// The times at which a fault first and last triggered.
-    #[doc(hidden)]
-    pub fn acted_between(&self, id: ArmId) -> Option<(Instant, Instant)> {
+    pub fn acted(&self, id: ArmId) -> Option<(Instant, Instant)> {
         lock(&self.shared.acted).get(&id).copied()
     }
 

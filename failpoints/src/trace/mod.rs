@@ -116,7 +116,6 @@ impl Arm {
 }
 
 /// The settings of [`Tracer::delay`].
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Delays {
     pub seed: u64,
@@ -213,7 +212,6 @@ impl Act {
     }
 
     /// The error that the action injects, if any.
-    #[doc(hidden)]
     pub fn error(&self) -> Option<std::io::Error> {
         let (Self::Fail { errno } | Self::Short { errno, .. }) = self else {
             return None;

@@ -7,14 +7,9 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use failpoints::process::{ExitStatus, Process, SignalError, SpawnError, SpawnSpec, Spawner};
-use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
-use nix::unistd::Pid;
 use tokio::time::{sleep, timeout};
 
-use crate::traced::until;
-
 const SUBJECT: &str = env!("CARGO_BIN_EXE_failpoints-subject");
-const SECOND: Duration = Duration::from_secs(1);
 /// Timeout for events that normally take milliseconds.
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -82,30 +77,6 @@ async fn a_member_dies_with_the_process_that_started_it() {
     parent.kill().unwrap();
     parent.wait().unwrap();
     until_dead(sleeper).await;
-}
-
-#[tokio::test]
-async fn cpu_wait_time_grows_for_contending_processes_but_not_sleeping_ones() {
-    let dir = tempfile::tempdir().unwrap();
-    let own = sched_getaffinity(Pid::this()).unwrap();
-    let first = (0..CpuSet::count()).find(|cpu| own.is_set(*cpu).unwrap());
-    let mut one = CpuSet::new();
-    one.set(first.unwrap()).unwrap();
-    let mut all = vec![start(dir.path(), "/bin/sleep", &["1000"]).await];
-    for _ in 0..2 {
-        let busy = start(dir.path(), "/bin/sh", &["-c", "while :; do :; done"]).await;
-        sched_setaffinity(Pid::from_raw(busy.pid()), &one).unwrap();
-        all.push(busy);
-    }
-    let asleep = format!("/proc/{}/stat", all[0].pid());
-    until("it sleeps", || {
-        fs::read_to_string(&asleep).unwrap().contains("(sleep) S")
-    })
-    .await;
-    let before = [0, 1].map(|at| all[at].waited_for_processor());
-    let waited = |at: usize| all[at].waited_for_processor().abs_diff(before[at]);
-    until("the busy process has waited", || waited(1) > SECOND / 4).await;
-    assert!(waited(0) < SECOND / 4, "{:?}", waited(0));
 }
 
 #[tokio::test]

@@ -124,14 +124,13 @@ async fn hits_count_only_from_the_selected_callers() {
     let mut subject = Subject::start();
     let tracer = subject.tracer().await;
     let mut events = tracer.events();
-    let middle = subject.address("middle");
     let mut arm = subject.arm(
         "point",
         Act::Skip {
             returns: Returns::One,
         },
     );
-    arm.called_from = vec![0..1, middle..middle + 256];
+    arm.called_from = vec![0..1, subject.code("middle")];
     let arm = tracer.arm(arm).await.unwrap();
     assert_eq!(subject.number("call 2"), 3, "called by something else");
     assert_eq!(subject.number("middle 1"), 3);

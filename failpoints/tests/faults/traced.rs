@@ -3,11 +3,14 @@
 use std::collections::HashMap;
 use std::fs;
 use std::io::{BufRead, BufReader, Lines, Write};
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use failpoints::trace::{Act, Arm, Event, Point, Tracer};
+use iced_x86::{Decoder, DecoderOptions, Mnemonic};
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::timeout;
@@ -81,6 +84,18 @@ impl Subject {
 
     pub(crate) fn address(&self, name: &str) -> u64 {
         self.addresses[name]
+    }
+
+    /// The addresses of a function's instructions before its first return. The linker may put any function after them.
+    pub(crate) fn code(&self, name: &str) -> Range<u64> {
+        let entry = self.address(name);
+        let mut bytes = [0; 512];
+        let memory = fs::File::open(format!("/proc/{}/mem", self.pid())).unwrap();
+        memory.read_exact_at(&mut bytes, entry).unwrap();
+        let mut instructions =
+            Decoder::with_ip(64, &bytes, entry, DecoderOptions::NONE).into_iter();
+        let last = instructions.find(|instruction| instruction.mnemonic() == Mnemonic::Ret);
+        entry..last.unwrap().ip()
     }
 
     pub(crate) fn entry(&self, name: &str) -> Point {

@@ -97,10 +97,27 @@ impl Bench {
 
     /// Starts etcd, on the disk or on an ordinary directory, and waits until it serves.
     async fn etcd(&self, data: &Path, on_disk: bool) -> Process {
+        self.etcd_with(data, on_disk, &[]).await
+    }
+
+    /// Leaves a snapshot in `data`. Without one, a restart can crash (docs/findings/restart-compacts-early.md).
+    async fn save_snapshot(&self, data: &Path) {
+        let process = self.etcd_with(data, true, &["--snapshot-count=1"]).await;
+        // The member saves a snapshot before it applies the next entry.
+        for _ in 0..3 {
+            put(self.member.client.port(), "ready", "yes").unwrap();
+        }
+        process.terminate().unwrap();
+        process.exit().await;
+        self.disk.heal().await.unwrap();
+    }
+
+    async fn etcd_with(&self, data: &Path, on_disk: bool, more_flags: &[&str]) -> Process {
         let log = self.dir.path().join("log");
         let mut spec = SpawnSpec::new(SUBJECT, etcd(), &log);
         let mut flags = self.member.flags(data);
         flags.extend(["--heartbeat-interval=20", "--election-timeout=200"].map(String::from));
+        flags.extend(more_flags.iter().map(|flag| (*flag).to_owned()));
         spec.args = flags.into_iter().map(Into::into).collect();
         if on_disk {
             spec.namespaces = vec![self.server.namespace()];
@@ -175,6 +192,7 @@ async fn lose_five_times(options: Options, survival: impl Fn(u64) -> Survival) {
     let port = bench.member.client.port();
     let mut acknowledged: Vec<Vec<usize>> = Vec::new();
     let at_risk = usize::from(acknowledges_too_early());
+    bench.save_snapshot(&data).await;
     for round in 0..5 {
         let process = bench.etcd(&data, true).await;
         for (round, writers) in acknowledged.iter().enumerate() {

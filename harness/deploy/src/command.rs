@@ -17,7 +17,10 @@ use crate::text::{Text, Variables};
 const OUTPUT_MAX: u64 = 1 << 30;
 
 /// How many bytes from the end of a command's output are logged, and quoted in an error.
-const TAIL_BYTES: u64 = 2_000;
+const TAIL_BYTES: usize = 2_000;
+
+/// So much is masked before the tail is cut from it, so that the cut splits no secret.
+const MASKED_BYTES: u64 = 64 << 10;
 
 /// A short-lived command in a `cmd-file:` store file, such as `setup`. It is split using shell quoting rules, but runs
 /// without a shell.
@@ -188,10 +191,12 @@ fn execute(label: &str, mut command: Command, timeout: Duration) -> anyhow::Resu
 fn read_tail(file: &mut File) -> String {
     let mut tail = Vec::new();
     let length = file.metadata().map_or(0, |metadata| metadata.len());
-    let start = SeekFrom::Start(length.saturating_sub(TAIL_BYTES));
+    let start = SeekFrom::Start(length.saturating_sub(MASKED_BYTES));
     // Output that cannot be read only makes a message shorter.
-    let _ = (file.seek(start)).and_then(|_| file.take(TAIL_BYTES).read_to_end(&mut tail));
-    String::from_utf8_lossy(&tail).trim().to_owned()
+    let _ = (file.seek(start)).and_then(|_| file.take(MASKED_BYTES).read_to_end(&mut tail));
+    let masked = crate::secrets::mask(&String::from_utf8_lossy(&tail));
+    let start = masked.ceil_char_boundary(masked.len().saturating_sub(TAIL_BYTES));
+    masked[start..].trim().to_owned()
 }
 
 fn append_to_log(log: &Path, label: &str, began: SystemTime, result: &anyhow::Result<Finished>) {

@@ -90,6 +90,7 @@ impl Deployment {
     /// Validates the TOML content of the store file at `path`. `of_member` lists the placeholders that a member's
     /// command may use; the file's `env` values may use them too. Each error names the TOML key that is invalid.
     pub fn new(path: &Path, file: &StoreFile, of_member: &[String]) -> anyhow::Result<Self> {
+        crate::secrets::note_environment();
         let path = std::path::absolute(path)?;
         let dir = path.parent().unwrap_or(&path).to_owned();
         let global = Vec::from_iter(GLOBAL.map(String::from));
@@ -321,6 +322,9 @@ fn parse_env(env: &Variables, placeholders: &[String]) -> anyhow::Result<Vec<(St
         let is_valid = !name.is_empty() && !name.contains(['=', '\0']);
         ensure!(is_valid, "env: {name:?} is not the name of a variable");
         let value = Text::parse(value, placeholders).with_context(|| format!("env.{name}"))?;
+        if value.can_fill_from(&Variables::new()) {
+            crate::secrets::note_literal(name, &value.fill_from(&Variables::new()));
+        }
         Ok((name.clone(), value))
     });
     entries.collect()

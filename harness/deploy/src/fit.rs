@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use checker::history::action_traits::{Control, RemoteCommand};
-use scenarios::plan::{Action, Clients, Condition, Event, Network, Plan};
+use scenarios::plan::{Action, Clients, Condition, Event, Network, Note, Plan};
 
 use crate::deployment::Remote;
 use crate::running::RunningCluster;
@@ -123,10 +123,9 @@ impl RunningCluster {
             plan.note_left_out("invalid requests".into());
         }
         // Checks derive time limits from the plan. The cluster's own settings are unknown, so assume etcd's defaults.
-        let is_given = |(name, value): &(String, String)| {
-            name == "cluster.election_ms" && value.ends_with("(given)")
-        };
-        if !plan.drawn.iter().any(is_given) {
+        let is_given =
+            |note: &Note| matches!(note, Note::Given { name, .. } if name == "cluster.election_ms");
+        if !plan.notes.iter().any(is_given) {
             (plan.cluster.heartbeat_ms, plan.cluster.election_ms) = (100, 1000);
         }
         let unused = [
@@ -134,8 +133,8 @@ impl RunningCluster {
             "cluster.election_ms",
             "cluster.snapshot_count",
         ];
-        plan.drawn
-            .retain(|entry| is_given(entry) || !unused.contains(&entry.0.as_str()));
+        plan.notes
+            .retain(|note| is_given(note) || !unused.contains(&note.name()));
 
         let mut parts = BTreeSet::from_iter(local_parts(plan).map(String::from));
         parts.extend(
@@ -164,6 +163,7 @@ impl RunningCluster {
 
 #[cfg(test)]
 mod tests {
+    use scenarios::plan::Omission;
     use scenarios::{Overrides, find};
 
     use crate::deployment::tests::{REMOTE, parse};
@@ -198,7 +198,7 @@ mod tests {
             "partitions",
         );
         assert_eq!(
-            (reasons, plan.left_out()),
+            (reasons, plan.omissions(Omission::Part)),
             (vec![], vec!["slow_link's bandwidth"])
         );
         let (reasons, _) = fit(&format!("{commands}slow = 'true'"), "partitions");

@@ -11,12 +11,12 @@ mod deployment;
 mod fit;
 mod probe;
 mod running;
+pub mod secrets;
 mod site;
 mod text;
 
 pub use command::{Hook, find_program};
 pub use deployment::{Deployment, Host, Remote, Service};
-pub use failpoints::process::Descendants;
 pub use probe::{Reachability, accepts_connections, probe};
 pub use running::{Alarm, CLUSTER_WIDE, Gateway, RunningCluster, RunningMember};
 pub use site::{LinkFault, LinkFaults, Site};

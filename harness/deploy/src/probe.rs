@@ -27,7 +27,7 @@ pub enum Reachability {
 
 impl Reachability {
     /// Whether a process is listening at the address.
-    pub fn is_listening(self) -> bool {
+    pub(crate) fn is_listening(self) -> bool {
         matches!(self, Self::Responds | Self::Silent)
     }
 }

@@ -83,8 +83,9 @@ fn parse_placeholder(name: &str, placeholders: &[String]) -> Result<Piece, TextE
             TextError::Syntax(format!(
                 "{{{name}}}: set the environment variable {variable}"
             ))
-        });
-        return value.map(Piece::Literal);
+        })?;
+        crate::secrets::note_inherited(variable, &value);
+        return Ok(Piece::Literal(value));
     }
     if placeholders.iter().any(|known| known == name) {
         return Ok(Piece::Placeholder(name.to_owned()));

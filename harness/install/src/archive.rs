@@ -10,14 +10,14 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use checker::history::archive::{Codec, EntryKind, FREE_BYTES, read_tar};
+use reqwest::StatusCode;
+use reqwest::blocking::ClientBuilder;
 use ring::digest::{Context, SHA256};
 use semver::Version;
-use ureq::Agent;
-use ureq::http::Request;
 
 use crate::cache::Staging;
 use crate::error::{IoContext, SourceError};
-use crate::http::{self, REDIRECTS_MAX, Url};
+use crate::http;
 use crate::probe::hex;
 use crate::{BASE_URL_VARIABLE, InstallError};
 
@@ -41,7 +41,7 @@ pub(crate) fn unreachable_reason(base_url: &str) -> Option<String> {
 
 /// A URL for messages and files. In an invalid URL, the password cannot be identified.
 pub(crate) fn display_url(url: &str) -> String {
-    match Url::parse(url) {
+    match http::parse_url(url) {
         Ok(_) => http::without_credentials(url),
         Err(_) => format!("${BASE_URL_VARIABLE}"),
     }
@@ -132,7 +132,7 @@ fn checksums(
         was_reached |= body
             .as_ref()
             .err()
-            .is_none_or(FailedRequest::reached_server);
+            .is_none_or(|failure| failure.reached_server);
         io::read_to_string(body.map_err(|failure| failure.describe(url))?)
             .map_err(|error| interrupted(url, &error))
     });
@@ -144,85 +144,77 @@ fn checksums(
 }
 
 fn get(url: &str, limit: u64) -> Result<impl Read + use<>, FailedRequest> {
+    let unsent = |cause: String| FailedRequest {
+        cause,
+        ..FailedRequest::default()
+    };
+    let url = http::parse_url(url).map_err(|why| unsent(why.to_owned()))?;
+    // The timeout of the inner client covers the whole download, and that of the blocking one each read.
+    let builder = ClientBuilder::from(reqwest::Client::builder().timeout(DOWNLOAD_TIMEOUT))
+        .connect_timeout(CONNECT_TIMEOUT)
+        .timeout(READ_TIMEOUT);
+    let client = http::client(builder, &url).map_err(|error| unsent(error.to_string()))?;
     let began = Instant::now();
-    follow_redirects(url, limit).map_err(|error| FailedRequest {
-        error,
-        waited: began.elapsed(),
-    })
+    let response = client
+        .get(url)
+        .send()
+        .and_then(|response| response.error_for_status());
+    let response = response.map_err(|error| FailedRequest::new(error, began.elapsed()))?;
+    Ok(response.take(limit))
 }
 
-fn follow_redirects(url: &str, limit: u64) -> Result<impl Read + use<>, ureq::Error> {
-    let invalid = |why: &str| ureq::Error::BadUri(why.to_owned());
-    let mut url = Url::parse(url).map_err(invalid)?;
-    for _ in 0..=REDIRECTS_MAX {
-        let config = Agent::config_builder()
-            .timeout_resolve(Some(CONNECT_TIMEOUT))
-            .timeout_connect(Some(CONNECT_TIMEOUT))
-            .timeout_recv_response(Some(READ_TIMEOUT))
-            .timeout_per_read(Some(READ_TIMEOUT))
-            .timeout_global(Some(DOWNLOAD_TIMEOUT));
-        let response = http::send(config, Request::builder(), &url, ())?;
-        match (response.status().as_u16(), http::location(&response)) {
-            (200..300, _) => {
-                return Ok(response
-                    .into_body()
-                    .into_with_config()
-                    .limit(limit)
-                    .reader());
-            }
-            (300..400, Some(location)) => url = url.redirect(location).map_err(invalid)?,
-            (status, _) => return Err(ureq::Error::StatusCode(status)),
-        }
-    }
-    Err(ureq::Error::TooManyRedirects)
-}
-
+#[derive(Default)]
 struct FailedRequest {
-    error: ureq::Error,
-    waited: Duration,
+    cause: String,
+    status: Option<StatusCode>,
+    reached_server: bool,
+    is_transient: bool,
 }
 
 impl FailedRequest {
-    fn reached_server(&self) -> bool {
-        matches!(self.error, ureq::Error::StatusCode(_)) || self.is_dropped()
-    }
-
-    /// Whether the server or the proxy accepted the connection, and then closed it without a response.
-    fn is_dropped(&self) -> bool {
-        use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
-        match &self.error {
-            ureq::Error::Io(error) => matches!(
-                error.kind(),
-                BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof
-            ),
-            ureq::Error::ConnectProxyFailed(reason) => reason.contains("did not respond"),
-            _ => false,
-        }
-    }
-
-    fn is_transient(&self) -> bool {
-        match &self.error {
-            ureq::Error::StatusCode(status) => matches!(status, 408 | 429 | 500..),
-            ureq::Error::ConnectProxyFailed(reason) if reason.contains("responded 5") => true,
-            ureq::Error::Timeout(_) => true,
+    fn new(error: reqwest::Error, waited: Duration) -> Self {
+        let status = error.status();
+        let is_dropped = is_dropped(&error);
+        let is_transient = match status {
+            Some(status) => matches!(status.as_u16(), 408 | 429 | 500..),
             // The resolver, the kernel and proxies report their own timeouts as other errors.
-            _ => self.is_dropped() || self.waited >= RESOLVER_TIMEOUT,
+            None => is_dropped || waited >= RESOLVER_TIMEOUT,
+        };
+        Self {
+            cause: http::describe(error),
+            status,
+            reached_server: status.is_some() || is_dropped,
+            is_transient,
         }
     }
 
     fn describe(&self, url: &str) -> SourceError {
-        let cause =
-            Url::parse(url).map_or_else(str::to_owned, |url| http::describe(&self.error, &url));
         let url = display_url(url);
-        let what = format!("could not get {url}: {cause}");
-        match self.error {
-            ureq::Error::StatusCode(404) => {
-                SourceError::Absent(format!("{url} was not found (HTTP 404): check the version"))
-            }
-            _ if self.is_transient() => SourceError::Transient(what),
-            _ => SourceError::Next(what),
+        let what = format!("could not get {url}: {}", self.cause);
+        if self.status == Some(StatusCode::NOT_FOUND) {
+            SourceError::Absent(format!("{url} was not found (HTTP 404): check the version"))
+        } else if self.is_transient {
+            SourceError::Transient(what)
+        } else {
+            SourceError::Next(what)
         }
     }
+}
+
+/// Whether the server or the proxy accepted the connection, and then closed it without a response.
+fn is_dropped(error: &reqwest::Error) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
+    if !error.is_connect() {
+        return error.is_request() && !error.is_timeout();
+    }
+    http::causes(error)
+        .filter_map(|cause| cause.downcast_ref::<io::Error>())
+        .any(|cause| {
+            matches!(
+                cause.kind(),
+                BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof
+            )
+        })
 }
 
 /// Downloads `url` to the file `into` and returns its SHA-256.
@@ -316,25 +308,15 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_retried_after_any_timeout_but_not_after_a_rejection() {
-        use ureq::{Error, Timeout};
-
-        let lookup = || Error::Io(io::Error::other("failed to lookup address information"));
-        let proxy = |status| Error::ConnectProxyFailed(format!("proxy server responded {status}"));
-        for (error, seconds, is_retried) in [
-            (Error::Timeout(Timeout::Resolve), 15, true),
-            (Error::Timeout(Timeout::Connect), 15, true),
-            (Error::Timeout(Timeout::RecvResponse), 30, true),
-            (lookup(), 10, true),
-            (lookup(), 0, false),
-            (proxy(503), 0, true),
-            (proxy(407), 0, false),
-            (Error::StatusCode(403), 10, false),
-        ] {
-            let waited = Duration::from_secs(seconds);
-            let failure = FailedRequest { error, waited }.describe("https://mirror.test/");
-            let is_transient = matches!(failure, SourceError::Transient(_));
-            assert_eq!(is_transient, is_retried, "{failure}");
+    fn a_request_is_retried_after_a_long_wait_but_not_after_a_refused_connection() {
+        let port = failpoints::ports::lease().unwrap();
+        let url = http::parse_url(&format!("http://127.0.0.1:{}", port.port())).unwrap();
+        let client = http::direct_client(ClientBuilder::new(), &url).unwrap();
+        for (seconds, is_retried) in [(0, false), (10, true)] {
+            let error = client.get(url.clone()).send().unwrap_err();
+            let failure = FailedRequest::new(error, Duration::from_secs(seconds));
+            assert_eq!(failure.is_transient, is_retried, "{}", failure.cause);
+            assert!(!failure.reached_server);
         }
     }
 

@@ -14,7 +14,6 @@ use crate::{BASE_URL_VARIABLE, Source};
 /// Every message names the thing at fault and says what to do next, so a caller can print it
 /// as it is.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum InstallError {
     #[error(
         "`{spec}` does not name a store: {reason}. Write `embedded`, `etcd@<version>` (such as \

@@ -46,7 +46,6 @@ mod debian;
 mod error;
 pub mod failure_cause;
 pub mod flag_set;
-#[doc(hidden)]
 pub mod http;
 mod module;
 mod names;
@@ -66,12 +65,9 @@ use self::error::SourceError;
 pub use self::error::{Attempt, InstallError};
 pub use self::flag_set::{FlagSet, Spelling};
 pub use self::module::{Block, coverage_tool, reached};
-#[doc(hidden)]
 pub use self::names::check_supported;
 pub use self::names::{Wanted, exact_spec, parse_version, releases};
-#[doc(hidden)]
 pub use self::own_hash::own_sha256;
-#[doc(hidden)]
 pub use self::probe::version_of;
 pub use self::probe::{has_gofail, is_wrapper, output_of, release_among, sha256_of};
 pub use self::store::{Resolved, Store};
@@ -79,7 +75,7 @@ pub use self::store::{Resolved, Store};
 /// The environment variable that overrides the base URL of release archives.
 pub const BASE_URL_VARIABLE: &str = "GAUNTLET_ETCD_BASE_URL";
 
-pub const DEFAULT_BASE_URL: &str = "https://github.com/etcd-io/etcd/releases/download";
+pub(crate) const DEFAULT_BASE_URL: &str = "https://github.com/etcd-io/etcd/releases/download";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Options {

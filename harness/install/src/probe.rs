@@ -160,7 +160,6 @@ pub fn has_gofail(path: &Path) -> Result<bool, InstallError> {
 }
 
 /// Whether an executable only starts etcd. A binary of etcd has the name of its main function, even if it is stripped.
-#[doc(hidden)]
 pub fn is_wrapper(path: &Path) -> Result<bool, InstallError> {
     let content = fs::read(path).io_context("read", path)?;
     let has_main = memchr::memmem::find(&content, b"/etcdmain.Main").is_some();

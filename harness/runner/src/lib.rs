@@ -3,10 +3,11 @@
 //! Each module uses only those before it:
 //!
 //! * [`system`] is the terminal, signals and output files, and `log_lines` the format of members' logs;
+//! * [`dialect`] prepares the records of a store that differs from etcd;
 //! * [`judging`] checks a run directory and writes its report, without a cluster;
 //! * [`cluster`] starts and stops members, and [`subject`] finds the store that they run;
 //! * [`workload`] sends requests, and [`survey`] records values for exact comparison;
-//! * `sealer` ends the segments of a long run, and [`nemesis`] injects faults;
+//! * [`sealer`] ends the segments of a long run, and [`nemesis`] injects faults;
 //! * [`crash`] restarts members from the states that a crash could have left;
 //! * [`run`] takes one plan through all of its phases;
 //! * [`tap`] records a run whose clients are the user's programs;
@@ -34,12 +35,12 @@
 pub mod campaign;
 pub mod cluster;
 pub mod crash;
+pub mod dialect;
 pub mod judging;
-#[doc(hidden)]
 pub mod log_lines;
 pub mod nemesis;
 pub mod run;
-mod sealer;
+pub mod sealer;
 pub mod subject;
 pub mod survey;
 pub mod system;

@@ -5,7 +5,7 @@ use std::io::{BufReader, Read};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use audit::{Audit, MemberVersion, prove, query_members, text, versions_in};
+use crate::audit::{Audit, MemberVersion, prove, query_members, text, versions_in};
 use checker::history::plain;
 use checker::verdict::Exit;
 use client::connect::query_failure;
@@ -94,8 +94,8 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     releases.sort();
     releases.dedup();
     let fail_on = match args.fail_on {
-        FailOn::Any => audit::FailOn::AnyBug,
-        FailOn::Fixable => audit::FailOn::FixableBug,
+        FailOn::Any => crate::audit::FailOn::AnyBug,
+        FailOn::Fixable => crate::audit::FailOn::FixableBug,
     };
     let (mut audits, mut exit) = (Vec::new(), Exit::Holds);
     for (version, spec) in &releases {

@@ -6,9 +6,9 @@ use checker::verdict::Exit;
 use install::{Options, Wanted};
 use runner::system::console::outln;
 use runner::system::usage::usage;
+use search::triage::bisect::{BisectResult, Bisection, Test, bisect_stored};
+use search::triage::rerun::Rerun;
 use semver::Version;
-use triage::bisect::{BisectResult, Bisection, Test, bisect_stored};
-use triage::rerun::Rerun;
 
 use super::rerun::StoredRunArgs;
 use crate::cli::conclusion::{Conclusion, Coverage};

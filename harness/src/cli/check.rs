@@ -1,33 +1,41 @@
 //! `gauntlet check`.
 
+use std::collections::HashSet;
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use checker::history::Folder;
-use checker::history::words::printable;
+use checker::history::words::{count, printable};
+use checker::history::{Folder, open_lines, plain};
 use checker::verdict::{Exit, Judgement, Verdict};
 use clap::Args;
 use foreign::import::{OF_JEPSEN, of_jepsen};
 use reports::quoted;
 use runner::judging::{self, Sealed, StoredRun};
-use runner::run::archive::{Archive, TruncatedArchive, has_robustness_reports};
-use runner::run::run_dir::if_readable;
+use runner::judging::{measurements, sealed};
+use runner::run::archive::{
+    Archive, TruncatedArchive, has_robustness_reports, without_archive_suffix,
+};
+use runner::run::run_dir::is_copied_link;
 use runner::run::{Interrupted, SearchStatus};
-use runner::run::{measurements, segments};
 use runner::system::console::{causes, errln, out, out_painted, outln};
+use runner::system::output::if_readable;
 use runner::system::usage::usage;
-use triage::original::runs_below;
-use triage::rerun::run_directory;
+use search::triage::original::{StoredJob, StoredRuns, runs_below};
+use search::triage::rerun::run_directory;
+use walkdir::WalkDir;
 
 use super::robustness::{self, Results};
 use super::{KnownBugs, check_file as file};
 use crate::cli::conclusion::{Conclusion, Coverage};
 
+const RECORDS: [&str; 3] = ["history.jsonl", "faults.jsonl", "observations.jsonl"];
+
 pub(super) const CHECK_EXAMPLES: &str = "\
 Examples:
   gauntlet check runs/latest
   gauntlet check runs/latest --write     rewrite the verdict, counterexample and report
-  gauntlet check runs                    every run that a job kept
+  gauntlet check runs                    every run that a job kept; exits as the job did
   gauntlet check store/latest            a Jepsen run; store for all
   gauntlet check run.tar.xz              an archive of a run: .zip, .tar, .tar.gz, .tar.xz, .tar.zst
   gauntlet check jepsen.log --timeout 1m --json
@@ -93,6 +101,11 @@ impl Input {
         }
         let has_plan = path.join("plan.toml").exists();
         let is_jepsen = !has_plan && of_jepsen(path).is_some();
+        if is_jepsen && matches!(runs_below(path), Ok(Some(_))) {
+            return Err(usage(format!(
+                "{name} has both a Jepsen history and runs of gauntlet; pass one of them"
+            )));
+        }
         let results = if has_plan || is_jepsen || !path.is_dir() {
             None
         } else {
@@ -177,46 +190,151 @@ pub(super) fn check(args: &CheckArgs) -> anyhow::Result<Conclusion> {
     if archive.is_none()
         && let Some(runs) = runs_below(&args.path)?
     {
-        return check_job(args, &runs);
+        return check_runs(args, &runs);
     }
-    check_run(args, &args.path, archive.as_ref())
+    Ok(check_run(args, &args.path, archive.as_ref())?.conclusion)
 }
 
-/// Checks the runs that a job kept. It deletes those that pass, so this cannot tell whether the job passed.
-fn check_job(args: &CheckArgs, runs: &[PathBuf]) -> anyhow::Result<Conclusion> {
-    if runs.is_empty() {
-        let name = printable(&args.path.to_string_lossy());
-        errln!(
-            "gauntlet: {name} has no run to check, since a job keeps only those that did not pass; see its index.html"
-        );
-    }
+fn check_runs(args: &CheckArgs, stored: &StoredRuns) -> anyhow::Result<Conclusion> {
     let mut worst = Exit::Holds;
-    for run in runs {
-        if !args.json {
-            outln!("{}:", printable(&run.to_string_lossy()));
-        }
-        let exit = match check_run(args, run, None) {
-            Ok(conclusion) => conclusion.exit(),
-            Err(error) if error.is::<Interrupted>() => return Err(error),
-            // One damaged run must not hide the others' violations.
-            Err(error) => {
-                errln!("gauntlet: inconclusive: {}", causes(&error));
-                Exit::Inconclusive
+    for job in &stored.jobs {
+        worst = worst.merge(check_job(args, job)?);
+    }
+    for run in &stored.others {
+        worst = worst.merge(check_listed_run(args, run)?.conclusion.exit());
+    }
+    let jobs = stored.jobs.iter().map(|job| &job.dir);
+    let checked: Vec<_> = jobs.chain(&stored.others).collect();
+    for archive in archives_beside(&args.path, &checked) {
+        worst = worst.merge(Exit::Inconclusive);
+        let name = printable(&archive.to_string_lossy());
+        errln!("gauntlet: inconclusive: {name} was not checked; pass it by itself");
+    }
+    let kept: usize = stored.jobs.iter().map(|job| job.runs.len()).sum();
+    let runs = Coverage::any(kept + stored.others.len(), "kept run(s)");
+    let conclusion = match stored.jobs.len() {
+        0 => Conclusion::new(worst, runs),
+        jobs => Conclusion::new(worst, Coverage::some(jobs, "job(s)")).and(runs),
+    };
+    Ok(conclusion.json(args.json))
+}
+
+/// The archives below `root` that are outside the `checked` directories. Each may be another run.
+fn archives_beside(root: &Path, checked: &[&PathBuf]) -> Vec<PathBuf> {
+    let checked: HashSet<&Path> = checked.iter().map(|dir| dir.as_path()).collect();
+    let entries = WalkDir::new(root).sort_by_file_name().into_iter();
+    entries
+        .filter_entry(|entry| !checked.contains(entry.path()) && !is_copied_link(entry.path()))
+        .flatten()
+        .filter(|entry| entry.file_type().is_file())
+        .filter(|entry| without_archive_suffix(&entry.file_name().to_string_lossy()).is_some())
+        .map(walkdir::DirEntry::into_path)
+        .collect()
+}
+
+/// Fails if a run has a file of records both with and without compression, and the two differ.
+fn reject_differing_copies(dir: &Path, folder: Folder<'_>) -> anyhow::Result<()> {
+    for name in RECORDS {
+        let compressed = format!("{name}.gz");
+        let uncompressed = match folder {
+            Folder::Dir(dir) if dir.join(&compressed).exists() && dir.join(name).exists() => {
+                open_lines(&dir.join(name))?
             }
+            Folder::Files(files) if files.contains_key(&compressed) && files.contains_key(name) => {
+                plain(&*files[name])?
+            }
+            _ => continue,
         };
-        worst = worst.merge(exit);
-        if !args.json {
-            outln!();
+        let bytes = uncompressed.bytes().map_while(Result::ok);
+        if !bytes.eq(folder.open(name)?.bytes().map_while(Result::ok)) {
+            return Err(usage(printable(&format!(
+                "{} has both {name} and {compressed}, and they differ; remove one of them",
+                dir.display()
+            ))));
         }
     }
-    Ok(Conclusion::new(worst, Coverage::some(runs.len(), "kept run(s)")).json(args.json))
+    Ok(())
+}
+
+/// Returns the job's own exit code, unless one of its runs now fails differently, or is gone.
+///
+/// The runs alone do not give that code. A job deletes those that pass, excuses a violation that its base or reference
+/// has too, and fails for reasons that no run shows.
+fn check_job(args: &CheckArgs, job: &StoredJob) -> anyhow::Result<Exit> {
+    let mut exit = job.exit;
+    for (run, listed_exit) in &job.runs {
+        let checked = check_listed_run(args, run)?;
+        let now = checked.conclusion.exit();
+        // `--write` replaces the stored verdict, but not the job's results.
+        let has_changed = Some(now) != checked.stored_exit
+            || now == Exit::Violated && listed_exit.is_some_and(|listed| listed != now);
+        if has_changed && now != Exit::Known {
+            exit = exit.merge(now);
+        }
+    }
+    let page = printable(&job.dir.join("index.html").to_string_lossy());
+    let mut lines = vec![format!(
+        "The job's exit code was {}; see {page}",
+        job.exit.code()
+    )];
+    if exit != job.exit {
+        lines.push(format!("With the verdicts above, it is {}.", exit.code()));
+    }
+    if job.missing > 0 {
+        exit = exit.merge(Exit::Inconclusive);
+        lines.push(format!(
+            "Not checked: {} of the job, now missing.",
+            count(job.missing, "run")
+        ));
+    }
+    if job.unrelated > 0 {
+        lines.push(format!(
+            "Not checked: {} that the job's results do not name. To check one, pass its directory.",
+            count(job.unrelated, "run")
+        ));
+    }
+    for line in lines {
+        if args.json {
+            errln!("{line}");
+        } else {
+            outln!("{line}");
+        }
+    }
+    Ok(exit)
+}
+
+/// Checks one of several runs. A damaged one is inconclusive, so that it does not hide the others' violations.
+fn check_listed_run(args: &CheckArgs, run: &Path) -> anyhow::Result<CheckedRun> {
+    if !args.json {
+        outln!("{}:", printable(&run.to_string_lossy()));
+    }
+    let checked = match check_run(args, run, None) {
+        Err(error) if !error.is::<Interrupted>() => {
+            errln!("gauntlet: inconclusive: {}", causes(&error));
+            CheckedRun {
+                conclusion: Conclusion::failure(Exit::Inconclusive),
+                stored_exit: None,
+            }
+        }
+        checked => checked?,
+    };
+    if !args.json {
+        outln!();
+    }
+    Ok(checked)
+}
+
+struct CheckedRun {
+    conclusion: Conclusion,
+    /// The exit code in the run's `verdict.json` before this check.
+    stored_exit: Option<Exit>,
 }
 
 fn check_run(
     args: &CheckArgs,
     path: &Path,
     archive: Option<&Archive>,
-) -> anyhow::Result<Conclusion> {
+) -> anyhow::Result<CheckedRun> {
     let dir = match archive {
         Some(_) => path.to_owned(),
         None => run_directory(path)?,
@@ -225,6 +343,8 @@ fn check_run(
         Some(archive) => Folder::Files(&archive.files),
         None => Folder::Dir(&dir),
     };
+    reject_differing_copies(&dir, folder)?;
+    judging::use_known_file(folder)?;
     let before = read_stored_verdict(&dir, folder)?;
     let status = SearchStatus::show();
     let stored =
@@ -274,7 +394,10 @@ fn check_run(
         .iter()
         .filter(|check| check.verdict != Verdict::NotRun);
     let guarantees = Coverage::some_of(judged.count(), checks.len(), "guarantee(s)");
-    Ok(Conclusion::new(Exit::of(judgement.exit), guarantees).json(args.json))
+    Ok(CheckedRun {
+        conclusion: Conclusion::new(Exit::of(judgement.exit), guarantees).json(args.json),
+        stored_exit: before.map(|before| Exit::of(before.exit)),
+    })
 }
 
 /// `None` if the run's `verdict.json` is missing or malformed.
@@ -296,14 +419,16 @@ fn in_archives() -> Vec<&'static str> {
         judging::EVIDENCE,
         judging::WAL_ENTRIES,
         judging::TARGET,
+        reports::KNOWN_FILE,
         judging::TEST_RECORD,
-        segments::START,
-        segments::SUMMARIES,
-        "history.jsonl",
-        "faults.jsonl",
-        "observations.jsonl",
+        sealed::START,
+        sealed::SUMMARIES,
     ];
-    of_a_run.into_iter().chain(OF_JEPSEN).collect()
+    of_a_run
+        .into_iter()
+        .chain(RECORDS)
+        .chain(OF_JEPSEN)
+        .collect()
 }
 
 fn difference(before: Option<&Judgement>, now: &Judgement) -> Vec<String> {

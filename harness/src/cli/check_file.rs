@@ -41,7 +41,7 @@ pub(super) struct Args {
     #[arg(long, value_name = "N")]
     budget_configurations: Option<u64>,
     /// Memory limit for the search, not counting the history [default: 400 MiB].
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "BYTES", value_parser = parse_bytes)]
     budget_bytes: Option<usize>,
     /// Number of independent objects to check in parallel [default: the number of CPUs].
     #[arg(long, value_name = "N")]
@@ -52,6 +52,12 @@ pub(super) struct Args {
     /// Assert that an etcd history is complete: it starts from an empty store and includes every request.
     #[arg(long)]
     whole: bool,
+}
+
+/// Parses a number of bytes, or a size with a unit.
+fn parse_bytes(text: &str) -> Result<usize, String> {
+    let with_unit = |_| runner::system::size::parse_size(text).map(|bytes| bytes as usize);
+    text.parse().or_else(with_unit)
 }
 
 impl Args {

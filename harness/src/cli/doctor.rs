@@ -4,10 +4,10 @@ use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use crate::doctor::Target;
 use anyhow::Context as _;
 use checker::verdict::Exit;
 use clap::{Args as ClapArgs, ValueEnum as _};
-use doctor::Target;
 use failpoints::process::{SpawnSpec, Spawner, Temporary};
 use install::{self, Source};
 use nix::sys::resource::{Resource, getrlimit};
@@ -66,7 +66,7 @@ fn check_store(spec: &str, args: &Args) -> anyhow::Result<Conclusion> {
         output::check(path, OutputKind::StoreFile)?;
         target.check_destination(path)?;
     }
-    let table = doctor::examine(&target)?;
+    let table = crate::doctor::examine(&target)?;
     // An interrupted examination would declare too little.
     let file = args
         .write

@@ -1,10 +1,11 @@
 //! `gauntlet fault`.
 
+use crate::tester::control;
+use crate::tester::control::VARIABLE;
 use checker::verdict::Exit;
 use clap::Args as ClapArgs;
 use runner::system::console::{errln, outln};
 use runner::system::usage::usage;
-use tester::control::{self, VARIABLE};
 
 use crate::cli::conclusion::Conclusion;
 

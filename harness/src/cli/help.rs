@@ -45,7 +45,7 @@ const FLAG_HEADINGS: &[(&str, &str, &str)] = &[
     ("run", "Running cluster", "key-prefix allow-cluster-wide write-budget"),
     ("ci", "What to test", "suite nemesis workload store against bug etcd-arg"),
     ("ci", "Runs", "runs for jobs shard seed"),
-    ("ci", "Results", "strict allow-reduced known out artifact json"),
+    ("ci", "Results", "strict allow-reduced known out private-out artifact json"),
     ("ci", "Uploads", UPLOAD),
     ("hunt", "What to test", "store bug etcd-arg by forget known"),
     ("hunt", "Sessions", "for seed jobs shard"),

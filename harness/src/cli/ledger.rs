@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use runner::campaign::Jobs;
 use runner::system::console::outln;
-use triage::ledger::{Options, measure};
+use search::triage::ledger::{Options, measure};
 
 use super::KnownBugs;
 use crate::cli::conclusion::{Conclusion, Coverage};

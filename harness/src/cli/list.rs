@@ -1,9 +1,12 @@
 //! `gauntlet list`.
 
+use std::path::Path;
 use std::sync::LazyLock;
 
 use clap::Args as ClapArgs;
 use reports::wrap_words;
+use runner::campaign::{Cell, resolve};
+use runner::subject::EMBEDDED;
 use runner::system::console::outln;
 use runner::system::usage::usage;
 use scenarios::Scenario;
@@ -25,6 +28,13 @@ pub(super) struct Args {
     name: Option<String>,
     #[command(flatten)]
     combination: CombinationArgs,
+    /// Print the file of a combination as a run with this seed has it: with the seed's choices, and adapted to --store.
+    /// Like that run, this installs the releases that it needs.
+    #[arg(long, conflicts_with_all = ["bugs", "nemeses", "schema"])]
+    seed: Option<u64>,
+    /// The store of that run.
+    #[arg(long, requires = "seed", default_value = EMBEDDED)]
+    store: String,
     /// List only the nemeses and workloads.
     #[arg(long, conflicts_with_all = ["name", "bugs", "schema"])]
     nemeses: bool,
@@ -72,7 +82,15 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         ));
     }
     let name = args.name.as_ref().or(combinations.first());
-    let named = name.map(|name| super::scenario(name)).transpose()?;
+    let mut named = name.map(|name| super::scenario(name)).transpose()?;
+    if let Some(seed) = args.seed {
+        let scenario = named
+            .as_mut()
+            .filter(|scenario| scenario.combination().is_some());
+        let scenario =
+            scenario.ok_or_else(|| usage("--seed needs a combination: pass --nemesis"))?;
+        scenario.text = text_of_run(scenario, seed, &args.store)?;
+    }
     match named {
         Some(scenario) if args.json => {
             let mut object = scenario_json(&scenario);
@@ -93,6 +111,15 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         }
     }
     Ok(Conclusion::DONE)
+}
+
+/// The scenario file from which a run of a combination gets its plan.
+fn text_of_run(combination: &Scenario, seed: u64, store: &str) -> anyhow::Result<String> {
+    let subject = resolve(store, &[])?;
+    let run = Cell::new(combination, &subject, seed, Path::new(".")).prepare()?;
+    let why = run.missing.join("; ");
+    run.composed
+        .ok_or_else(|| usage(format!("{store} cannot run {}: {why}", combination.name)))
 }
 
 /// Without `--bugs`, a scenario takes precedence over a bug of the same name.

@@ -208,7 +208,7 @@ impl KnownBugs {
 
 /// Loads a scenario by name or path, and warns about parts of its file that are ignored.
 fn scenario(name: &str) -> anyhow::Result<Scenario> {
-    if triage::replay::is_sequence(name) {
+    if search::triage::replay::is_sequence(name) {
         return Err(usage(format!(
             "{name} is not a scenario file: if it holds the requests of a hunt's finding, pass it to gauntlet hunt --replay"
         )));

@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use checker::verdict::Verdict;
 use clap::Args as ClapArgs;
-use runner::run::judging::read_verdict;
-use runner::run::{run_dir, segments};
+use runner::judging::read_verdict;
+use runner::judging::sealed;
+use runner::run::run_dir;
 use runner::system::console::outln;
 use runner::system::size::parse_size;
 use runner::system::usage::usage;
@@ -44,7 +45,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     for scenario in directories(&args.out)? {
         for dir in directories(&scenario)? {
             if run_dir::is_run(&dir) && run_dir::claim(&dir).is_ok() {
-                runs.push((bytes(&dir)?, dir));
+                runs.push((runner::cluster::sparse::allocated_bytes(&dir), dir));
             }
         }
     }
@@ -83,7 +84,7 @@ fn may_be_violated(dir: &Path) -> bool {
         }
         Err(_) if dir.join("verdict.json").try_exists().unwrap_or(true) => true,
         // An interrupted run has only the verdicts of its sealed segments.
-        Err(_) => segments::kept(dir)
+        Err(_) => sealed::kept(dir)
             .iter()
             .any(|(_, segment)| may_be_violated(segment)),
     }
@@ -99,21 +100,6 @@ fn directories(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
         }
     }
     Ok(found)
-}
-
-fn bytes(dir: &Path) -> anyhow::Result<u64> {
-    use std::os::unix::fs::MetadataExt as _;
-    let mut total = 0;
-    for entry in std::fs::read_dir(dir)? {
-        let entry = entry?;
-        let meta = entry.metadata()?;
-        total += if meta.is_dir() {
-            bytes(&entry.path())?
-        } else {
-            meta.blocks() * 512
-        };
-    }
-    Ok(total)
 }
 
 #[cfg(test)]

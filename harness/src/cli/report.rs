@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use checker::generic::{self, Model};
 use checker::history::words::printable;
 use checker::history::{Folder, Record};
 use checker::verdict::{Exit, Judgement, Verdict};
 use foreign::import::judge::{ObjectVisitor, Options, list_operations, visit_objects};
 use foreign::import::{EtcdHistory, History};
+use linearizability::Model;
 use reports::imported::{self, order::Replay};
 use runner::judging::search::SearchTimer;
 use runner::judging::{self, Sealed, StoredRun};
@@ -19,7 +19,7 @@ use runner::run::archive::Archive;
 use runner::system::console::{errln, outln};
 use runner::system::output::{Output, OutputKind};
 use runner::system::usage::usage;
-use triage::rerun::run_directory;
+use search::triage::rerun::run_directory;
 
 use super::check::{Input, read_stored_verdict};
 use super::{check_file as file, robustness};
@@ -157,7 +157,7 @@ impl ObjectVisitor for AddOrder<'_> {
     fn visit<M: Model>(
         self,
         model: &M,
-        history: &[generic::Operation<M::Op>],
+        history: &[linearizability::Operation<M::Op>],
         objects: &[Vec<usize>],
         describe: impl Fn(&M::State, &M::Op) -> String,
     ) {
@@ -165,8 +165,8 @@ impl ObjectVisitor for AddOrder<'_> {
         if impossible.is_none() && self.page.verdict != Verdict::Holds {
             return;
         }
-        let defaults = generic::Options::default();
-        let options = generic::Options {
+        let defaults = linearizability::Options::default();
+        let options = linearizability::Options {
             configurations_max: self
                 .options
                 .configurations_max

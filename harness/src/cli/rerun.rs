@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 use runner::system::usage::usage;
-use triage::original::Original;
-use triage::rerun::Rerun;
+use search::triage::original::Original;
+use search::triage::rerun::Rerun;
 
 /// The plan to rerun, and what it may execute.
 #[derive(Debug, Args)]

@@ -8,14 +8,15 @@ use std::time::{Duration, SystemTime};
 use checker::verdict::{Exit, Guarantee, Verdict};
 use clap::Args as ClapArgs;
 use runner::campaign::{
-    Cell, Jobs, Outcome, PreparedRun, create_output_dir, median, random_seed, resolve, run,
-    typed_etcd_args, typed_time,
+    Cell, Jobs, PreparedRun, create_output_dir, median, random_seed, resolve, run, typed_etcd_args,
+    typed_time,
 };
-use runner::run::measurements;
+use runner::judging;
+use runner::judging::measurements;
 use runner::run::progress::Progress;
 use runner::run::run_dir::{SUMMARY, summarize};
-use runner::run::{Interrupted, judging};
-use runner::subject::{CLUSTER_WIDE, EMBEDDED, Subject, running_cluster_with_budget};
+use runner::run::{Interrupted, Outcome};
+use runner::subject::{CLUSTER_WIDE, EMBEDDED, Subject, running_cluster};
 use runner::system::console::{errln, out, out_painted, outln};
 use runner::system::output::OutputKind;
 use runner::system::{output, signals};
@@ -132,7 +133,7 @@ pub(super) struct Args {
     #[arg(long, value_name = "FEATURES", value_delimiter = ',', requires = "endpoints", value_parser = cluster_wide)]
     allow_cluster_wide: Vec<Feature>,
     /// With --endpoints: the most that all runs together may write. It never exceeds a third of the room below a
-    /// reported quota [default: that third, or 16MiB if the quota is not reported].
+    /// reported quota [default: that third; required if no quota is reported].
     #[arg(long, value_name = "SIZE", requires = "endpoints", value_parser = runner::system::size::parse_size)]
     write_budget: Option<u64>,
 }
@@ -386,7 +387,7 @@ impl Args {
             return resolve(&self.store, &self.without);
         };
         let key_prefix = self.key_prefix.as_deref().unwrap_or("/gauntlet/");
-        running_cluster_with_budget(
+        running_cluster(
             options,
             key_prefix,
             &self.allow_cluster_wide,

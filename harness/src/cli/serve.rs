@@ -54,7 +54,10 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         )));
     }
     if args.dir.join("plan.toml").exists()
-        && !args.dir.join(runner::run::segments::SEGMENTS_DIR).exists()
+        && !args
+            .dir
+            .join(runner::judging::sealed::SEGMENTS_DIR)
+            .exists()
     {
         return Err(usage(format!(
             "{dir} is one run: open its report.html, or pass its parent directory"

@@ -6,7 +6,7 @@ use checker::verdict::Exit;
 use clap::Args as ClapArgs;
 use runner::campaign::Jobs;
 use runner::system::console::{errln, outln};
-use triage::shrink::{ReferenceStores, shrink_against};
+use search::triage::shrink::{ReferenceStores, shrink};
 
 use super::KnownBugs;
 use super::rerun::RerunArgs;
@@ -23,8 +23,8 @@ and members, then less time. The plan must pass on a build that passes the origi
 all that its expectations and limits may depend on. Finally, each remaining kind of fault is removed in turn to \
 measure its effect.
 
-If the failure needs delays, they are narrowed to a few source lines. Writes README.md, a page to paste into an \
-issue. Also writes reproduce.sh, which needs only etcd, bash and curl, if that script has reproduced the failure.
+If the failure needs delays, they are narrowed to a few source lines. Writes README.md, a page about the \
+run's headline to paste into an issue. Also writes reproduce.sh, which needs only etcd, bash and curl, if that script has reproduced the failure.
 
 Exit codes: 0 a plan was found and its run directory is printed, 1 the violation did not reproduce, 2 stopped \
 by Ctrl-C or SIGTERM (the smallest plan so far is kept and printed), or no time was left for the search.";
@@ -70,7 +70,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         base: original.base_store.as_deref(),
         allowed: args.again.rerun().allowed,
     };
-    let shrunk = shrink_against(
+    let shrunk = shrink(
         ready,
         &original.outcome,
         &original.target,

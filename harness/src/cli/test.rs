@@ -3,6 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::tester::envtest;
+use crate::tester::envtest::WrappedCommand;
+use crate::tester::{JudgedRun, TestOptions};
 use checker::verdict::Exit;
 use clap::{Args as ClapArgs, FromArgMatches as _};
 use humantime::format_duration;
@@ -10,8 +13,6 @@ use reports::test_result::{CommandEnd, TestResult};
 use runner::campaign::random_seed;
 use runner::subject::EMBEDDED;
 use runner::system::console::{errln, out_painted, outln};
-use tester::envtest::{self, WrappedCommand};
-use tester::{JudgedRun, TestOptions};
 
 use super::run::duration;
 use crate::cli::conclusion::{Conclusion, Coverage};
@@ -149,7 +150,7 @@ impl Args {
         if self.envtest {
             return envtest::wrap_command(&options);
         }
-        let judged = tester::run_command(&options, |run, has_faults| {
+        let judged = crate::tester::run_command(&options, |run, has_faults| {
             let label = if has_faults {
                 "with faults"
             } else {

@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use reports::{artifact, quoted};
-use runner::run::segments::run_of;
+use runner::judging::sealed::run_of;
 use scenarios::plan::Plan;
 
 /// Where the reader finds a page's results.
@@ -39,7 +39,12 @@ impl Location<'_> {
     /// The command for a run's report. `None` keeps the stored one.
     fn relocate_run(&self, command: &str, page: &str) -> Option<String> {
         let words = shlex::split(command)?;
-        let words: Vec<_> = words.iter().map(String::as_str).collect();
+        let mut words: Vec<_> = words.iter().map(String::as_str).collect();
+        // The run has a copy of a `--known` file that was left behind.
+        words.retain(|word| {
+            word.strip_prefix("--known=")
+                .is_none_or(|file| Path::new(file).exists())
+        });
         let command = match words.strip_prefix(&["gauntlet"])? {
             ["reproduce", _, flags @ ..] => reproduce(self.source, &without(flags, "--run")),
             ["hunt", "--replay", _, flags @ ..] if !self.is_archive => {

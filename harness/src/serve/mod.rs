@@ -1,11 +1,13 @@
 //! An HTTP server on loopback for browsing a directory of runs.
 //!
 //! To prevent DNS rebinding attacks, the `Host` header must name loopback. Reports may be untrusted, so they are
-//! served with a content security policy that forbids all network access.
+//! served with a content security policy that forbids all network access. Another local user sees only the files
+//! that the file system would let that user read.
 
 mod commands;
 mod segments;
 mod shelf;
+mod visitor;
 
 use std::convert::Infallible;
 use std::io::{self, Read as _};
@@ -27,11 +29,12 @@ use hyper_util::rt::TokioIo;
 use percent_encoding::percent_decode_str;
 use reports::PAGE_BYTES_MAX;
 use reports::browse::{self, Search};
-use runner::run::segments::{SUMMARIES, run_of};
+use runner::judging::sealed::{SUMMARIES, run_of};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
 pub(crate) use self::shelf::RunIndex;
+use self::visitor::Visitor;
 
 /// Maximum number of concurrent connections. Further connections wait.
 const CONNECTIONS_MAX: usize = 32;
@@ -62,12 +65,15 @@ pub(crate) const ARCHIVE_FILES: [&str; 12] = [
     "faults.jsonl",
     "results.json",
     "find.json",
-    hunter::progress::FILE,
+    search::hunter::progress::FILE,
 ];
 
-/// The content security policy for files: a report's inline script may draw its figure, but not use the network.
-const FILE_POLICY: &str = "sandbox allow-scripts allow-popups; default-src 'none'; \
-     script-src 'unsafe-inline'; style-src 'unsafe-inline'";
+/// The content security policy for files: a report's inline script may draw its figure, but not use the network. Its
+/// links may open another site in a new tab, or leave the frame of a comparison.
+const FILE_POLICY: &str = "sandbox allow-scripts allow-popups allow-popups-to-escape-sandbox \
+     allow-top-navigation-by-user-activation; default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'";
+
+const NO_RUN: &str = "This run does not exist, or its directory was deleted.";
 
 type HttpResponse = Response<UnsyncBoxBody<Bytes, io::Error>>;
 
@@ -91,6 +97,9 @@ pub(crate) async fn serve(shelf: RunIndex, listener: TcpListener) -> Infallible 
 }
 
 async fn connection(stream: TcpStream, shelf: &Arc<RunIndex>) {
+    let (Ok(client), Ok(server)) = (stream.peer_addr(), stream.local_addr()) else {
+        return;
+    };
     let service = service_fn(|request: Request<Incoming>| {
         let shelf = shelf.clone();
         async move {
@@ -101,7 +110,10 @@ async fn connection(stream: TcpStream, shelf: &Arc<RunIndex>) {
                 .and_then(|host| host.to_str().ok())
                 .unwrap_or_default()
                 .to_owned();
-            let handler = move || reply(&shelf, &head.method, &host, &head.uri);
+            let handler = move || match Visitor::of(client, server) {
+                Visitor::Owner => reply(&shelf, &head.method, &host, &head.uri),
+                other => reply(&shelf.for_visitor(other), &head.method, &host, &head.uri),
+            };
             tokio::task::spawn_blocking(handler).await
         }
     });
@@ -116,44 +128,49 @@ async fn connection(stream: TcpStream, shelf: &Arc<RunIndex>) {
 fn reply(shelf: &RunIndex, method: &Method, host: &str, uri: &Uri) -> HttpResponse {
     if !is_loopback(host) {
         let why = "This server responds only to requests for localhost or 127.0.0.1.";
-        return page(StatusCode::MISDIRECTED_REQUEST, browse::refusal(why));
+        return page(StatusCode::MISDIRECTED_REQUEST, browse::refusal(why, None));
     }
     if ![Method::GET, Method::HEAD].contains(method) {
         let why = "This server is read-only.";
-        return page(StatusCode::METHOD_NOT_ALLOWED, browse::refusal(why));
+        return page(StatusCode::METHOD_NOT_ALLOWED, browse::refusal(why, None));
     }
     let path = percent_decode_str(uri.path()).decode_utf8_lossy();
     if path != "/" {
-        return file(shelf, &path);
+        return match shelf.page_in(path.trim_matches('/')) {
+            Some(name) => redirect(&format!("/{}/{name}", uri.path().trim_matches('/'))),
+            None => file(shelf, &path),
+        };
     }
     if let Some(address) = shelf.front_page {
         return redirect(address);
     }
     let (mut search, mut dirs) = (Search::default(), Vec::new());
+    let mut wants_pair = false;
     for (name, value) in fields(uri.query().unwrap_or_default()) {
         match name {
             "q" => search.text = value,
             "page" => search.page = value.parse().unwrap_or(0),
             "run" => dirs.push(value),
+            "pair" => wants_pair = true,
             _ => {}
         }
     }
     let html = match dirs.as_slice() {
-        [] => Some(shelf.list(&search)),
-        [dir] => match shelf.run_page(dir) {
+        [] if !wants_pair => Some(shelf.list(&search)),
+        [dir] if !wants_pair => match shelf.run_page(dir) {
             Some(shelf::RunPage::Page(page)) => Some(page),
             Some(shelf::RunPage::Report(address)) => return redirect(&address),
             None => None,
         },
         [first, second] => shelf.pair([first, second]),
         _ => {
-            let why = "Only two runs can be compared: go back and deselect the others.";
-            return page(StatusCode::BAD_REQUEST, browse::refusal(why));
+            search.rejected_pick = Some(dirs);
+            return page(StatusCode::BAD_REQUEST, shelf.list(&search));
         }
     };
     match html {
         Some(html) => page(StatusCode::OK, html),
-        None => not_found("This run no longer exists."),
+        None => not_found(shelf, dirs.first().map_or("", String::as_str), NO_RUN),
     }
 }
 
@@ -185,7 +202,7 @@ fn file(shelf: &RunIndex, path: &str) -> HttpResponse {
     if kind.starts_with("text/html") && file.metadata().is_ok_and(is_small) {
         return match io::read_to_string(file.take(PAGE_BYTES_MAX as u64)) {
             Ok(page) => stored_page(shelf, path, &page),
-            Err(_) => not_found("This page cannot be read."),
+            Err(_) => not_found(shelf, path, "This page cannot be read."),
         };
     }
     let chunks = stream::try_unfold(file, |file| async {
@@ -206,18 +223,27 @@ fn file(shelf: &RunIndex, path: &str) -> HttpResponse {
 fn segment_report(shelf: &RunIndex, path: &str) -> HttpResponse {
     let dir = path.trim_start_matches('/').strip_suffix("/report.html");
     let Some(dir) = dir.filter(|dir| run_of(dir.as_ref()).is_some()) else {
-        return not_found("There is no such page.");
+        let why = if dir.is_some() {
+            NO_RUN
+        } else {
+            "There is no such page."
+        };
+        return not_found(shelf, path, why);
     };
     match shelf.segment_report(dir) {
         Some(report) => stored_page(shelf, path, &report),
         None => not_found(
+            shelf,
+            path,
             "This segment is not checked yet, or its records are missing. If it is in an archive, unpack that first.",
         ),
     }
 }
 
 fn stored_page(shelf: &RunIndex, path: &str, page: &str) -> HttpResponse {
-    let page = commands::relocate(page, &shelf.place, path.trim_start_matches('/'));
+    let path = path.trim_start_matches('/');
+    let page = commands::relocate(page, &shelf.place, path);
+    let page = browse::with_navigation(&page, shelf.job_of(path));
     html(StatusCode::OK, page, FILE_POLICY)
 }
 
@@ -236,8 +262,9 @@ fn html(code: StatusCode, page: String, policy: &'static str) -> HttpResponse {
     )
 }
 
-fn not_found(why: &str) -> HttpResponse {
-    page(StatusCode::NOT_FOUND, browse::refusal(why))
+fn not_found(shelf: &RunIndex, path: &str, why: &str) -> HttpResponse {
+    let job = shelf.job_of(path.trim_start_matches('/'));
+    page(StatusCode::NOT_FOUND, browse::refusal(why, job))
 }
 
 fn redirect(address: &str) -> HttpResponse {

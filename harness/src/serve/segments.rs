@@ -7,8 +7,8 @@ use std::sync::{Mutex, PoisonError};
 use checker::history::Folder;
 use client::recorder::RECORD_FILES;
 use reports::SealedSegments;
-use runner::run::judging;
-use runner::run::segments::{START, SUMMARIES, kept, run_of, summaries};
+use runner::judging;
+use runner::judging::sealed::{START, SUMMARIES, kept, run_of, summaries};
 
 use super::RunIndex;
 

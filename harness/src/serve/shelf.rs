@@ -2,7 +2,7 @@
 //!
 //! The runs may be untrusted, so symlinks are followed only within the directory and every read has a size limit.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read as _, Seek as _, SeekFrom};
 use std::os::fd::AsRawFd as _;
@@ -14,17 +14,19 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use checker::history::limits::{self, DIRS_MAX, RUNS_MAX};
 use checker::history::{FaultRecord, ObservationRecord, StreamRecord};
 use checker::verdict::Judgement;
-use hunter::find::HuntFinding;
-use hunter::progress;
-use hunter::progress::Progress;
 use nix::fcntl::OFlag;
 use reports::browse::{self, Entry, Going, Hunt, Job, Search, Side};
 use reports::suite::comparison::Results;
-use reports::suite::{Outcome, Suite};
-use reports::{Guarantees, Story};
+use reports::suite::{Cell, Outcome, Run, Suite};
+use reports::{Bug, Guarantees, Story};
+use runner::judging::sealed::{SEGMENTS_DIR, SUMMARIES};
 use runner::run::run_dir;
-use runner::run::segments::{SEGMENTS_DIR, SUMMARIES};
 use scenarios::plan::Plan;
+use search::hunter::find::HuntFinding;
+use search::hunter::progress;
+use search::hunter::progress::Progress;
+
+use super::visitor::Visitor;
 
 const FINDS_MAX: usize = 200;
 const DEPTH_MAX: usize = 32;
@@ -33,12 +35,14 @@ const RUN_FILES: [&str; 4] = [SEGMENTS_DIR, "faults.jsonl", "verdict.json", "sto
 /// How many bytes are read from the end of a `.jsonl` file that a run is still writing.
 const TAIL: u64 = 1 << 19;
 const TEXT_MAX: usize = 300;
+const GAPS_MAX: usize = 50;
 
 pub(crate) struct RunIndex {
     pub(super) root: PathBuf,
     pub(super) place: String,
     /// The URL of a stored page that replaces the list of runs.
     pub(crate) front_page: Option<&'static str>,
+    visitor: Visitor,
     known: Mutex<HashMap<String, CachedRuns>>,
 }
 
@@ -89,14 +93,25 @@ impl RunIndex {
             root: std::fs::canonicalize(dir)?,
             place,
             front_page: None,
+            visitor: Visitor::Owner,
             known: Mutex::default(),
         })
     }
 
+    /// An index of the files that this visitor could read. It shares no cached run with this one.
+    pub(super) fn for_visitor(&self, visitor: Visitor) -> Self {
+        Self {
+            root: self.root.clone(),
+            place: self.place.clone(),
+            front_page: self.front_page,
+            visitor,
+            known: Mutex::default(),
+        }
+    }
+
     /// Whether there is no run, job or hunt to list.
     pub(crate) fn is_empty(&self) -> bool {
-        let mut found = ScanResult::default();
-        self.walk("", 0, &mut found);
+        let found = self.scan();
         let is_job = |dir: &String| {
             self.of_suite(dir, &join_path(dir, "results.json"), None)
                 .is_some_and(|cached| cached.job.is_some())
@@ -115,7 +130,7 @@ impl RunIndex {
         let jobs: Vec<&Job> = jobs.iter().map(AsRef::as_ref).collect();
         let runs: Vec<&Entry> = runs.iter().map(AsRef::as_ref).collect();
         let hunts: Vec<_> = hunts.iter().filter_map(|dir| self.hunt(dir)).collect();
-        browse::list_with_jobs(&runs, &hunts, &jobs, search, &self.place, older)
+        browse::list(&runs, &hunts, &jobs, search, &self.place, older)
     }
 
     /// Reads a hunt's findings so far.
@@ -167,11 +182,12 @@ impl RunIndex {
         let going = Going {
             run: &run,
             dir: &format!("{}/{dir}", self.place.trim_end_matches('/')),
+            job: self.job_of(dir),
             planned_ms: plan.map(|plan| plan.traffic.time_ms),
             faults: &faults,
             observations: &observations,
         };
-        let page = browse::going_with_segments(&going, &self.sealed_segments(dir));
+        let page = browse::going(&going, &self.sealed_segments(dir));
         Some(RunPage::Page(page))
     }
 
@@ -184,7 +200,25 @@ impl RunIndex {
             run: &runs[side],
             judgement: judgements[side].as_ref(),
             plan: plans[side].as_ref(),
+            job: self.job_of(dirs[side]),
         })))
+    }
+
+    /// The nearest directory above `path` that has a job's page, unless `path` is that page.
+    pub(super) fn job_of<'a>(&self, path: &'a str) -> Option<&'a str> {
+        let dirs = Path::new(path).ancestors().skip(1).filter_map(Path::to_str);
+        dirs.take(DEPTH_MAX).find(|dir| {
+            let page = join_path(dir, "index.html");
+            page != path
+                && self.open(&page).is_some()
+                && self.open(&join_path(dir, "results.json")).is_some()
+        })
+    }
+
+    /// The name of the page that a directory stands for, if it is a job's or a run's.
+    pub(super) fn page_in(&self, dir: &str) -> Option<&'static str> {
+        let mut names = ["index.html", "report.html"].into_iter();
+        names.find(|name| !dir.is_empty() && self.open(&join_path(dir, name)).is_some())
     }
 
     /// Opens a regular file by its path relative to the root directory.
@@ -202,7 +236,8 @@ impl RunIndex {
             .ok()?;
         // Check the file that was actually opened, since the path may have changed in between.
         let real = std::fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).ok()?;
-        (file.metadata().ok()?.is_file() && real.starts_with(&self.root)).then_some(file)
+        let is_allowed = real.starts_with(&self.root) && self.visitor.can_read(&real);
+        (file.metadata().ok()?.is_file() && is_allowed).then_some(file)
     }
 
     pub(super) fn read(&self, path: &str) -> Option<Vec<u8>> {
@@ -243,8 +278,7 @@ impl RunIndex {
 
     fn all(&self) -> Listing {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut found = ScanResult::default();
-        self.walk("", 0, &mut found);
+        let mut found = self.scan();
         found
             .runs
             .sort_by(|a, b| (b.began, &b.dir).cmp(&(a.began, &a.dir)));
@@ -253,28 +287,36 @@ impl RunIndex {
 
         let mut next_cache = HashMap::new();
         let (mut runs, mut jobs) = (Vec::new(), Vec::new());
+        let mut positions = HashMap::new();
         for place in &found.runs {
             let read = self.of_run(place, known.remove(&place.dir));
-            runs.extend(read.runs.iter().cloned());
+            if let Some(run) = read.runs.first() {
+                positions.insert(place.dir.as_str(), runs.len());
+                runs.push(run.clone());
+            }
             next_cache.insert(place.dir.clone(), read);
         }
-        let dirs: HashSet<&str> = found.runs.iter().map(|place| &*place.dir).collect();
         for place in &found.others {
             let path = join_path(place, "results.json");
             let Some(read) = self.of_suite(place, &path, known.remove(&path)) else {
                 continue;
             };
-            // Runs whose directories still exist were added above.
-            let gone = read.runs.iter().filter_map(|run| match &run.dir {
-                None => Some(run.clone()),
-                Some(dir) if dirs.contains(&**dir) => None,
-                Some(_) => Some(Arc::new(Entry {
-                    dir: None,
-                    judged: false,
-                    ..Entry::clone(run)
-                })),
-            });
-            runs.extend(gone);
+            // The job's account of a run counts, whether or not the run's directory still exists.
+            for run in &read.runs {
+                match run.dir.as_deref().map(|dir| positions.get(dir)) {
+                    None => runs.push(run.clone()),
+                    Some(None) => runs.push(Arc::new(Entry {
+                        dir: None,
+                        ..Entry::clone(run)
+                    })),
+                    Some(Some(&position)) => {
+                        runs[position] = Arc::new(Entry {
+                            judged: runs[position].judged,
+                            ..Entry::clone(run)
+                        });
+                    }
+                }
+            }
             jobs.extend(read.job.clone());
             next_cache.insert(path, read);
         }
@@ -290,7 +332,15 @@ impl RunIndex {
         }
     }
 
-    /// Finds run directories by name or, if they were renamed, by their contents.
+    fn scan(&self) -> ScanResult {
+        let mut found = ScanResult::default();
+        if self.visitor.can_read(&self.root) {
+            self.walk("", 0, &mut found);
+        }
+        found
+    }
+
+    /// Finds run directories by name or, if they were renamed, by their contents. The visitor can read `dir`.
     fn walk(&self, dir: &str, depth: usize, found: &mut ScanResult) {
         let Ok(entries) = std::fs::read_dir(self.root.join(dir)) else {
             return;
@@ -313,7 +363,8 @@ impl RunIndex {
                 return;
             }
             // Symlinks to directories are not followed.
-            let is_dir = entry.file_type().is_ok_and(|kind| kind.is_dir());
+            let is_dir = entry.file_type().is_ok_and(|kind| kind.is_dir())
+                && self.visitor.can_read(&entry.path());
             let Some(name) = entry
                 .file_name()
                 .to_str()
@@ -401,23 +452,16 @@ impl RunIndex {
         {
             guarantees = Guarantees::of(&judgement);
         }
-        let mut outcome = story.outcome();
-        let mut bugs: Vec<_> = story
-            .bugs
-            .iter()
-            .map(|bug| truncate_text(&bug.name))
-            .collect();
-        if outcome == Outcome::New
-            && let Some(judgement) = judgement().filter(|judgement| !judgement.planted.is_empty())
-            && judgement.new == 0
-        {
-            outcome = Outcome::Known;
-            bugs.push("planted".into());
-        }
+        // Earlier releases listed only what was not checked.
+        let gaps = if story.not_covered.is_empty() {
+            &story.not_checked
+        } else {
+            &story.not_covered
+        };
         let plan = self.plan(&place.dir);
         let store = store_label(&story.store, plan.as_ref().and_then(planted_bug));
         let seed = if place.seed.is_empty() {
-            plan.map_or(String::new(), |plan| plan.seed)
+            plan.map_or(String::new(), |plan| plan.seed.to_string())
         } else {
             place.seed.clone()
         };
@@ -426,10 +470,11 @@ impl RunIndex {
             scenario: truncate_text(&story.scenario),
             store,
             seed: truncate_text(&seed),
-            outcome: Some(outcome),
-            bugs,
+            outcome: Some(story.outcome()),
+            bugs: bug_names(&story.bugs),
+            not_covered: truncate_gaps(gaps),
             took_ms: story.took / 1_000_000,
-            sentence: describe_result(&story.sentence, &story.not_checked, &guarantees),
+            sentence: describe_result(&story.sentence, &guarantees),
             ..place.entry("")
         }
     }
@@ -457,7 +502,7 @@ impl RunIndex {
         if let Some(plan) = self.plan(&place.dir) {
             entry.store = store_label(&reports::store_of(&plan), planted_bug(&plan));
             entry.scenario = truncate_text(&plan.scenario);
-            entry.seed = truncate_text(&plan.seed);
+            entry.seed = plan.seed.to_string();
         }
         Some(entry)
     }
@@ -501,6 +546,7 @@ impl RunLocation {
             seed: truncate_text(&self.seed),
             outcome: Some(Outcome::Undecided),
             sentence: truncate_text(sentence),
+            not_covered: Vec::new(),
             bugs: Vec::new(),
             took_ms: 0,
         }
@@ -511,50 +557,71 @@ fn of_suite(place: &str, suite: &Suite) -> Vec<Arc<Entry>> {
     let began = humantime::parse_rfc3339(&suite.began).map_or(0, seconds);
     let runs = suite.cells.iter().flat_map(|cell| {
         let store = suite.stores.get(cell.store).map_or("", |store| &store.name);
-        cell.runs.iter().map(move |run| (cell, store, run))
+        cell.runs
+            .iter()
+            .map(move |run| describe_job_run(place, began, store, cell, run))
     });
-    let entries = runs.take(RUNS_MAX).map(|(cell, store, run)| Entry {
+    runs.take(RUNS_MAX).map(Arc::new).collect()
+}
+
+/// Describes a run of the job in the directory `place`. The job has the story of only some runs.
+fn describe_job_run(place: &str, job_began: u64, store: &str, cell: &Cell, run: &Run) -> Entry {
+    let story = run.story.as_ref();
+    let name = run.dir.as_deref().and_then(|dir| dir.rsplit('/').next());
+    let sentence = match story {
+        Some(story) if run.outcome != Outcome::Absent => {
+            describe_result(&story.sentence, &story.guarantees)
+        }
+        _ => {
+            // The summary of a pass ends with its gaps.
+            let summary = run
+                .summary
+                .split(" Not checked: ")
+                .next()
+                .unwrap_or_default();
+            describe_result(summary, &Guarantees::of_names(&run.broken))
+        }
+    };
+    Entry {
         dir: run.dir.as_ref().map(|dir| join_path(place, dir)),
-        judged: run.dir.is_some(),
-        began,
+        judged: false,
+        began: name
+            .and_then(run_dir::named)
+            .map_or(job_began, |(began, _)| seconds(began)),
         scenario: truncate_text(&cell.scenario),
-        store: store_label(store, run.planted.as_deref()),
+        store: store_label(
+            story.map_or(store, |story| &story.store),
+            run.planted.as_deref(),
+        ),
         seed: truncate_text(&run.seed),
         outcome: Some(run.outcome),
-        sentence: describe_result(
-            &run.summary,
-            &run.not_checked,
-            &Guarantees::of_names(&run.broken),
-        ),
-        bugs: match run.outcome {
-            Outcome::Known => cell
-                .bugs
-                .iter()
-                .map(|bug| truncate_text(&bug.name))
-                .collect(),
-            _ => Vec::new(),
+        sentence,
+        not_covered: truncate_gaps(&run.not_checked),
+        bugs: match story {
+            Some(story) => bug_names(&story.bugs),
+            None if run.outcome == Outcome::Known => bug_names(&cell.bugs),
+            None => Vec::new(),
         },
-        took_ms: run.time_to_verdict_ms,
-    });
-    entries.map(Arc::new).collect()
+        took_ms: story.map_or(run.time_to_verdict_ms, |story| story.took / 1_000_000),
+    }
 }
 
 /// The text of [`Entry::sentence`].
-fn describe_result(sentence: &str, not_checked: &[String], guarantees: &Guarantees) -> String {
-    let headline = truncate_text(&with_notes(sentence, not_checked));
-    format!("{headline}\n{}", truncate_text(&guarantees.line()))
+fn describe_result(sentence: &str, guarantees: &Guarantees) -> String {
+    format!(
+        "{}\n{}",
+        truncate_text(sentence),
+        truncate_text(&guarantees.line())
+    )
 }
 
-/// Ends a run's sentence with what it did not check. The list has no room for the reasons, which the report has.
-fn with_notes(sentence: &str, not_checked: &[String]) -> String {
-    if not_checked.is_empty() {
-        return sentence.to_owned();
-    }
-    let sentence = sentence.split(" Not checked: ").next().unwrap_or_default();
-    format!(
-        "{sentence} Not checked: {}.",
-        reports::fit_list(not_checked, 40)
-    )
+fn bug_names(bugs: &[Bug]) -> Vec<String> {
+    bugs.iter().map(|bug| truncate_text(&bug.name)).collect()
+}
+
+fn truncate_gaps(gaps: &[String]) -> Vec<String> {
+    let first = gaps.iter().take(GAPS_MAX);
+    first.map(|gap| truncate_text(gap)).collect()
 }
 
 /// Names a run's store. A store with a planted bug has its own name, so that it is counted apart from the stock release.

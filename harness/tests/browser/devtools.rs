@@ -23,6 +23,8 @@ pub(crate) struct Browser {
     last: u64,
     /// Errors that pages have logged since they were last collected.
     complaints: Vec<String>,
+    /// The number of pages that have loaded.
+    loads: u64,
     _profile: TempDir,
 }
 
@@ -71,6 +73,7 @@ impl Browser {
             session: String::new(),
             last: 0,
             complaints: Vec::new(),
+            loads: 0,
             _profile: profile,
         };
         let tab = browser.call("Target.createTarget", json!({"url": "about:blank"}));
@@ -95,21 +98,28 @@ impl Browser {
         let sent = write!(self.requests, "{request}\0");
         sent.expect("chromium: is it installed?");
         loop {
-            let message = self.messages.recv_timeout(PATIENCE);
-            let mut message =
-                message.unwrap_or_else(|_| panic!("chromium did not answer {method}"));
+            let mut message = self.receive(method);
             if message["id"] == self.last {
                 assert!(message["error"].is_null(), "{method}: {message}");
                 return message["result"].take();
             }
-            let complains = ["Runtime.exceptionThrown", "Runtime.consoleAPICalled"];
-            let complains = complains.iter().any(|name| message["method"] == *name)
-                || message["method"] == "Log.entryAdded"
-                || message["method"] == "Page.javascriptDialogOpening";
-            if complains {
-                self.complaints.push(message["params"].to_string());
-            }
         }
+    }
+
+    fn receive(&mut self, awaited: &str) -> Value {
+        let message = self.messages.recv_timeout(PATIENCE);
+        let message = message.unwrap_or_else(|_| panic!("chromium did not answer {awaited}"));
+        match message["method"].as_str() {
+            Some("Page.loadEventFired") => self.loads += 1,
+            Some(
+                "Runtime.exceptionThrown"
+                | "Runtime.consoleAPICalled"
+                | "Log.entryAdded"
+                | "Page.javascriptDialogOpening",
+            ) => self.complaints.push(message["params"].to_string()),
+            _ => {}
+        }
+        message
     }
 
     /// Opens a file, and waits until its figure is drawn.
@@ -127,6 +137,15 @@ impl Browser {
     pub(crate) fn load(&mut self, address: &str) {
         self.call("Page.navigate", json!({"url": address}));
         self.wait_for("document.readyState === 'complete'");
+    }
+
+    /// Does something that opens another page, and waits until that has loaded.
+    pub(crate) fn navigate_by(&mut self, action: impl FnOnce(&mut Self)) {
+        let loads = self.loads;
+        action(self);
+        while self.loads == loads {
+            self.receive("the navigation");
+        }
     }
 
     /// Waits until a JavaScript expression is true.

@@ -67,19 +67,31 @@ impl Explorer {
     }
 
     pub(super) fn press(&mut self, key: &str) {
-        self.0.call(
-            "Input.dispatchKeyEvent",
-            json!({"type": "keyDown", "key": key}),
-        );
+        let mut event = json!({"type": "keyDown", "key": key});
+        // The browser's own actions need more than the key's name.
+        match key {
+            "Tab" => event["windowsVirtualKeyCode"] = 9.into(),
+            "Enter" => event["text"] = "\r".into(),
+            _ => {}
+        }
+        self.0.call("Input.dispatchKeyEvent", event);
     }
 
     /// Replaces all filters by one.
-    fn filter(&mut self, name: &str, value: &str) {
+    pub(super) fn filter(&mut self, name: &str, value: &str) {
         self.click("#clear");
         let input = format!("document.querySelector('#filters [name={name}]')");
         self.0.run(&format!(
             "{input}.value = {value:?}; {input}.dispatchEvent(new Event('input'))"
         ));
+    }
+
+    /// Reloads the report once its address has this part.
+    pub(super) fn reload_at(&mut self, part: &str) {
+        self.0
+            .wait_for(&format!("location.hash.includes({part:?})"));
+        let fragment = self.0.run("location.hash");
+        self.follow(fragment.as_str().expect("a fragment"));
     }
 
     /// Loads the report afresh with a fragment.
@@ -192,7 +204,7 @@ fn selecting_moves_nothing_and_a_link_restores_the_view() {
     let boxes = page.0.run(BOXES);
     page.click("[data-tab=request]");
     page.filter("text", "put");
-    page.click("#rows .line:nth-child(12)");
+    page.click("#rows .line:nth-child(12) > :first-child");
     let clicked = page.text("#details");
     page.press("ArrowDown");
     let details = page.text("#details");
@@ -212,9 +224,8 @@ fn selecting_moves_nothing_and_a_link_restores_the_view() {
     assert_eq!(page.text("#details"), details);
 
     page.click("[data-tab=fault]");
-    page.0.wait_for("location.hash.includes('fault')");
-    let (view, fragment) = (page.texts(VIEW), page.0.run("location.hash"));
-    page.follow(fragment.as_str().expect("a fragment"));
+    let view = page.texts(VIEW);
+    page.reload_at("fault");
     assert_eq!(page.texts(VIEW), view);
     assert_eq!(page.0.complaints(), [""; 0]);
 }
@@ -257,7 +268,7 @@ fn wrong_response_is_beside_the_expected_one_and_leads_to_the_history_of_its_key
     page.click(".returned .kv.differs button");
     assert_eq!(page.text("#status b"), format!("History of {key}"));
     assert_eq!(page.texts("#columns span"), ["Revision", "m1", "m2", "m3"]);
-    page.click("#rows .line span:not(.quiet)");
+    page.click("#rows .disputed mark");
     assert!(page.texts("#details .kv button").contains(&key));
 }
 

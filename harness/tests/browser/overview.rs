@@ -5,7 +5,7 @@ use serde_json::json;
 use super::explorer::Explorer;
 
 /// The timeline's span, in seconds.
-fn span(page: &mut Explorer) -> [f64; 2] {
+pub(super) fn span(page: &mut Explorer) -> [f64; 2] {
     let edges = page
         .0
         .run("document.getElementById('strip').ariaValueText.split(' to ').map(parseFloat)");

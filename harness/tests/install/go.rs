@@ -59,7 +59,7 @@ impl Machine {
             .args(args)
             .env("PATH", path)
             .env("XDG_CACHE_HOME", self.dir.path())
-            .env(harness::install::BASE_URL_VARIABLE, NOBODY_LISTENS);
+            .env(install::BASE_URL_VARIABLE, NOBODY_LISTENS);
         gauntlet
     }
 

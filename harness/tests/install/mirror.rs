@@ -38,7 +38,7 @@ fn a_proxy_forwards_a_download_despite_a_dropped_connection_and_no_password_is_k
         .output()
         .unwrap();
     assert!(output.status.success(), "{output:?}");
-    assert!(String::from_utf8_lossy(&output.stderr).contains("check http_proxy"));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("retrying"));
     let manifest =
         fs::read_to_string(home.path().join("gauntlet/etcd/3.9.1/install.json")).unwrap();
     assert!(!format!("{output:?}{manifest}").contains("secret"));
@@ -51,6 +51,51 @@ fn a_proxy_forwards_a_download_despite_a_dropped_connection_and_no_password_is_k
     ] {
         assert!(head.iter().any(|sent| sent == line), "{line}: {head:?}");
     }
+}
+
+#[test]
+fn a_password_follows_a_redirect_only_to_the_same_server() {
+    let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let [own, other] = listeners
+        .each_ref()
+        .map(|listener| listener.local_addr().unwrap());
+    let server = thread::spawn(move || {
+        let hops = [
+            (0, Some(own)),
+            (0, Some(other)),
+            (1, Some(other)),
+            (1, None),
+        ];
+        hops.map(|(listener, next)| {
+            let (mut stream, _) = listeners[listener].accept().unwrap();
+            let lines = BufReader::new(&stream).lines().map(Result::unwrap);
+            let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
+            let status = match next {
+                Some(next) => format!("302 Found\r\nLocation: http://{next}/moved"),
+                None => "404 Not Found".to_owned(),
+            };
+            write!(
+                stream,
+                "HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
+            )
+            .unwrap();
+            head.iter()
+                .any(|line| line.starts_with("authorization:") || line.starts_with("referer:"))
+        })
+    });
+    let home = TempDir::new().unwrap();
+    let output = Command::new(env!("CARGO_BIN_EXE_gauntlet"))
+        .args(["etcd", "install", "3.9.1", "--from", "archive"])
+        .env_clear()
+        .env("XDG_CACHE_HOME", home.path())
+        .env(BASE_URL_VARIABLE, format!("http://me:secret@{own}"))
+        .output()
+        .unwrap();
+    assert!(
+        String::from_utf8_lossy(&output.stderr).contains("HTTP 404"),
+        "{output:?}"
+    );
+    assert_eq!(server.join().unwrap(), [true, true, false, false]);
 }
 
 /// Serves a release over TLS with a self-signed certificate. Returns the base URL and the certificate.
@@ -109,8 +154,22 @@ fn a_setting_that_works_with_curl_works_or_gets_advice() {
             local,
             leaf(),
             "https_proxy",
-            "me:a b@127.0.0.1:1",
+            "me:secret@127.0.0.1:1",
+            "check http_proxy",
+        ),
+        (
+            local,
+            leaf(),
+            "https_proxy",
+            "me:a secret@127.0.0.1:1",
             "percent-encode",
+        ),
+        (
+            local,
+            leaf(),
+            "ALL_PROXY",
+            "ftp://me:secret@127.0.0.1:1",
+            "ALL_PROXY is not a valid URL",
         ),
     ] {
         let (url, certificate) = tls_mirror(name, is_ca);
@@ -127,5 +186,6 @@ fn a_setting_that_works_with_curl_works_or_gets_advice() {
             .unwrap();
         let printed = String::from_utf8_lossy(&output.stderr);
         assert!(printed.contains(expected), "{variable}={value}: {printed}");
+        assert!(!printed.contains("secret"), "{printed}");
     }
 }

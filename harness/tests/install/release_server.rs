@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use flate2::{Compression, write::GzEncoder};
-use harness::install::{Options, Source};
+use install::{Options, Source};
 use sha2::{Digest, Sha256};
 use tempfile::TempDir;
 

@@ -76,12 +76,17 @@ fn a_job_passes_and_names_each_kind_of_absent_anchor() {
         ),
     ];
     write_changed_build(&gauntlet, "3.7.5", &changes);
+    write_scenario(
+        &gauntlet,
+        "cluster = { members = 1, shrink = true }
+        traffic = { profile = 'writes', clients = 1, rate = 20, time = '300 ms' }",
+    );
     let scenarios = [
         "apply-crash",
         "clients-leave",
         "health-alarms",
         "corrupt-compacted",
-        "states-defrag",
+        "mine.toml",
     ];
     let (code, printed) = job(&gauntlet, &scenarios);
     assert_eq!(code, 0, "{printed}");
@@ -97,7 +102,7 @@ fn a_job_passes_and_names_each_kind_of_absent_anchor() {
         assert!(printed.contains(anchor), "{anchor}: {printed}");
     }
 
-    let (code, printed) = job(&gauntlet, &["apply-crash", "--strict"]);
+    let (code, printed) = job(&gauntlet, &["clients-leave", "--strict"]);
     assert_eq!(code, 2, "{printed}");
     assert!(
         printed.contains("--strict is set, and the build has 1 stale anchor"),

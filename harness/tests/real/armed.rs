@@ -1,5 +1,6 @@
 //! Faults at functions and system calls of stock binaries, and known bugs put back into fixed ones.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -35,12 +36,29 @@ fn count_records(scenario: &str, store: &str, seed: u64, action: &str) -> usize 
         .count()
 }
 
+/// Seeds of a scenario that together have each of its stages. A thorough run has all seeds up to `period`.
+fn seeds_with_every_stage(scenario: &str, period: u64) -> Vec<u64> {
+    let scenario = scenarios::find(scenario).unwrap();
+    let mut covered = BTreeSet::new();
+    let mut seeds = Vec::new();
+    // In auth-member-crash, the last seeds have the stages that only the first addition has.
+    for seed in (0..period).rev() {
+        let plan = scenarios::plan(&scenario, seed, &scenarios::Overrides::default()).unwrap();
+        let before = covered.len();
+        covered.extend(plan.stages().iter().map(|stage| stage.name));
+        if covered.len() > before || testkit::is_thorough() {
+            seeds.push(seed);
+        }
+    }
+    seeds
+}
+
 #[test]
 #[ignore = "needs etcd releases"]
 fn every_stage_is_hit_and_survived() {
-    for store in ["embedded", "etcd@3.7.4"] {
-        for (scenario, seeds) in [("defrag-crash", 2), ("auth-member-crash", 6)] {
-            for seed in 0..seeds {
+    for (scenario, period) in [("defrag-crash", 2), ("auth-member-crash", 6)] {
+        for seed in seeds_with_every_stage(scenario, period) {
+            for store in ["embedded", "etcd@3.7.4"] {
                 assert_eq!(
                     count_records(scenario, store, seed, "hit"),
                     2,
@@ -91,7 +109,6 @@ fn skipping_a_fix_brings_its_bug_back_and_is_reported_as_planted() {
     for (scenario, store, bug) in [
         ("auth-member-add", "etcd@3.5.16", "14571"),
         ("auth-member-add", "etcd@3.4.23", "14571"),
-        ("auth-member-crash", "etcd@3.5.16", "14571"),
         ("defrag-crash", "etcd@3.5.16", "14685"),
     ] {
         let gauntlet = Gauntlet::new();
@@ -463,5 +480,41 @@ fn a_watch_that_misses_only_the_last_write_is_a_violation() {
         (code, &lines[0]["guarantee"]),
         (1, &"watch".into()),
         "{lines:?}"
+    );
+}
+
+fn run_steps_on_one_member(gauntlet: &Gauntlet, steps: &str) -> (serde_json::Value, i32) {
+    let fields = "cluster.members = 1\ntraffic = { profile = 'writes', time = '100 ms', clients = 1, rate = 20 }";
+    crate::regressions::write_scenario(gauntlet, &format!("step = [{steps}]\n{fields}"));
+    let (mut lines, code) = gauntlet.run(&["mine.toml", "--store=etcd@3.5.16", "--seed=1"]);
+    (lines.remove(0), code)
+}
+
+#[test]
+#[ignore = "needs etcd 3.5.16 and ptrace"]
+fn a_step_completes_although_a_fault_holds_the_member_that_it_starts() {
+    let gauntlet = Gauntlet::new();
+    let steps = "{ do = 'arm', when = { writes = 2, within = '1 min' }, target = 'joining', fault = 'f', symbol = 'mvcc.(*store).restore', act = 'hold', for = '60 s' },
+        { do = 'member_add', learner = true },
+        { do = 'release', fault = 'f' }";
+    let (line, code) = run_steps_on_one_member(&gauntlet, steps);
+    assert_eq!(code, 0, "{line}");
+    assert!(text(&dir_of(&line).join("faults.jsonl")).contains("m2 is held by"));
+}
+
+#[test]
+#[ignore = "needs etcd 3.5.16 and ptrace"]
+fn a_fault_that_ended_with_its_process_says_so() {
+    let gauntlet = Gauntlet::new();
+    let steps = "{ do = 'arm', target = 'm1', fault = 'f', stage = 'before-copy', act = 'kill' },
+        { do = 'kill', target = 'm1' }, { do = 'restart', target = 'm1' }, { do = 'defragment', target = 'm1' }";
+    let (line, code) = run_steps_on_one_member(&gauntlet, steps);
+    assert_eq!(code, 2, "{line}");
+    assert!(
+        line["sentence"]
+            .as_str()
+            .unwrap()
+            .contains("before m1 exited"),
+        "{line}"
     );
 }

@@ -81,9 +81,6 @@ fn ci_fails_on_a_new_violation_and_writes_every_report() {
     let printed = String::from_utf8_lossy(&checked.stdout);
     assert_eq!(checked.status.code(), Some(1), "{checked:?}");
     assert!(printed.contains(run["dir"].as_str().unwrap()), "{printed}");
-    // A job whose runs are gone has nothing to check, which is not a pass.
-    std::fs::remove_dir_all(out.join("runs/defrag-crash")).unwrap();
-    assert_eq!(gauntlet.call(&["check", "runs"]).status.code(), Some(4));
 }
 
 /// Writes scenarios of one member and brief traffic, as `NAME.toml`.

@@ -1,12 +1,13 @@
 //! Restarts from crash states.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::Value;
 
 use crate::builds::{call, embedded_store, wrapper};
 use crate::support::{Gauntlet, TestDir, dir_of, processes_naming, text};
+use crate::workloads::assert_finds_the_defragmentation_bug;
 
 /// Makes puts right before a defragmentation, while the backend commits rarely. The data that it commits is therefore
 /// ahead of the last consistent index, and the states that follow are most of the run's.
@@ -32,9 +33,24 @@ rate = 10
 request_timeout = "30 s"
 "#;
 
+/// Holds every WAL write, so that an only member which responds before its sync has ample time to do so.
+const HELD_WAL: &str = r#"
+name = "held-wal"
+title = "Puts while WAL writes are held"
+step = [
+  { do = "arm", target = "m1", fault = "slow WAL", call = "write", path = "*.wal", times = 0, act = "hold", for = "500 ms" },
+  { do = "puts", count = 5, prefix = "k/" },
+]
+cluster = { members = 1, env = ["GOMAXPROCS=8"] }
+traffic = { profile = "writes", time = "200 ms", clients = 1, rate = 5, request_timeout = "30 s" }
+"#;
+
 fn recovers(run: &Value) -> Value {
-    let verdict =
-        serde_json::to_value(runner::judging::read_verdict(&dir_of(run)).unwrap()).unwrap();
+    recovers_in(&dir_of(run))
+}
+
+fn recovers_in(dir: &Path) -> Value {
+    let verdict = serde_json::to_value(runner::judging::read_verdict(dir).unwrap()).unwrap();
     let mut checks = verdict["checks"].as_array().unwrap().iter();
     checks
         .find(|check| check["guarantee"] == "recovers")
@@ -158,31 +174,30 @@ fn a_write_by_another_process_makes_the_run_inconclusive() {
     );
 }
 
+/// Asserts that a scenario finds #14370 in etcd 3.5.4, and nothing in 3.7.5. Returns the directory of the first run.
+fn find_early_acknowledgement(gauntlet: &Gauntlet, scenario: &str, states: &str) -> PathBuf {
+    let (faulty, _) = gauntlet.run(&[scenario, states, "--store=etcd@3.5.4"]);
+    let check = recovers(&faulty[0]);
+    assert!(check.to_string().contains("etcd #14370"), "{check}");
+
+    let (fixed, _) = gauntlet.run(&[scenario, states, "--store=etcd@3.7.5"]);
+    let check = recovers(&fixed[0]);
+    assert_eq!(check["verdict"], "holds", "{check}");
+    dir_of(&faulty[0])
+}
+
 #[test]
 #[ignore = "needs etcd releases"]
 fn an_only_member_that_responds_before_its_sync_is_found_and_its_fix_passes() {
     let gauntlet = Gauntlet::new();
-    let (runs, _) = gauntlet.run(&[
-        "states-alone-busy",
-        "--crash-states=20",
-        "--store=etcd@3.5.4",
-    ]);
-    assert!(
-        recovers(&runs[0]).to_string().contains("etcd #14370"),
-        "{}",
-        recovers(&runs[0])
-    );
-    let (runs, _) = gauntlet.run(&[
-        "states-alone-busy",
-        "--crash-states=20",
-        "--store=etcd@3.7.5",
-    ]);
-    assert_eq!(
-        recovers(&runs[0])["verdict"],
-        "holds",
-        "{}",
-        recovers(&runs[0])
-    );
+    std::fs::write(gauntlet.out.path().join("held-wal.toml"), HELD_WAL).unwrap();
+    // Without a defragmentation, the early acknowledgement is this release's only bad state.
+    let dir = find_early_acknowledgement(&gauntlet, "held-wal.toml", "--crash-states=10");
+    assert_script_prints_wrong_value(&dir, "3.5.4", "lastindex: ");
+
+    if testkit::is_thorough() {
+        find_early_acknowledgement(&gauntlet, "states-alone-busy", "--crash-states=20");
+    }
 }
 
 #[test]
@@ -222,65 +237,57 @@ fn element_text(report: &str, marker: &str) -> String {
     })
 }
 
+/// Runs a report's commands without gauntlet. Returns the wrong and the right value that they announce after `label`.
+fn assert_script_prints_wrong_value(dir: &Path, release: &str, label: &str) -> [String; 2] {
+    let gauntlet = Gauntlet::new();
+    let binary = |release: &str| {
+        call(&gauntlet, &format!("etcd install {release}"));
+        let (_, path) = call(&gauntlet, &format!("etcd path {release}"));
+        PathBuf::from(path.trim_end())
+    };
+    let report = text(&dir.join("report.html"));
+    let script = element_text(&report, "id=\"kept-state\"");
+    let [wrong, right] = ["Wrong", "Right"].map(|side| {
+        let prefix = format!("# {side}: {label}");
+        let value = script.lines().find_map(|line| line.strip_prefix(&prefix));
+        value.expect(&script).to_owned()
+    });
+
+    // The link's name identifies the script's process.
+    let scratch = TestDir::new();
+    let etcd = scratch.path().join("etcd");
+    std::os::unix::fs::symlink(binary(release), &etcd).unwrap();
+    std::os::unix::fs::symlink(binary("3.5.16").with_file_name("etcdctl"), dir.join("ctl"))
+        .unwrap();
+    let output = Command::new("sh")
+        .args(["-c", &script])
+        .current_dir(dir)
+        .env("ETCD", &etcd)
+        .env("ETCDCTL", "./ctl")
+        .env("TMPDIR", scratch.path())
+        .env("ETCD_WAL_DIR", scratch.path().join("the user's own"))
+        .output()
+        .unwrap();
+    assert_eq!(
+        String::from_utf8_lossy(&output.stdout),
+        format!("{label}{wrong}\n"),
+        "{output:?}"
+    );
+    assert!(processes_naming(etcd.to_str().unwrap()).is_empty());
+    assert_eq!(std::fs::read_dir(scratch.path()).unwrap().count(), 1);
+    [wrong, right]
+}
+
 #[test]
 #[ignore = "needs etcd releases"]
-fn the_commands_without_gauntlet_print_the_reported_result() {
-    const ALONE: &str = "steady --members=1 --for=1s --set=cluster.brief_holds=true";
-    for (scenario, release, label) in [
-        ("states-defrag", "3.5.5", "\"Revision\" : "),
-        // Without a defragmentation, the early acknowledgement is this release's only bad state.
-        (ALONE, "3.5.4", "lastindex: "),
-    ] {
-        let gauntlet = Gauntlet::new();
-        let binary = |release: &str| {
-            call(&gauntlet, &format!("etcd install {release}"));
-            PathBuf::from(
-                call(&gauntlet, &format!("etcd path {release}"))
-                    .1
-                    .trim_end(),
-            )
-        };
-        let arguments = format!("{scenario} --crash-states=10 --store=etcd@{release}");
-        let (runs, _) = gauntlet.run(&arguments.split(' ').collect::<Vec<_>>());
-        let dir = dir_of(&runs[0]);
-        let report = text(&dir.join("report.html"));
-        let script = element_text(&report, "id=\"kept-state\"");
-        let [wrong, right] = ["Wrong", "Right"].map(|side| {
-            let prefix = format!("# {side}: {label}");
-            script
-                .lines()
-                .find_map(|line| line.strip_prefix(&prefix))
-                .expect(&script)
-        });
-        if scenario == "states-defrag" {
-            let finding = recovers(&runs[0])["findings"][0].to_string();
-            assert!(
-                finding.contains(&format!("revision {wrong}, and the cluster had {right}.")),
-                "{finding}"
-            );
-        }
-
-        // The link's name identifies the script's process.
-        let scratch = TestDir::new();
-        let etcd = scratch.path().join("etcd");
-        std::os::unix::fs::symlink(binary(release), &etcd).unwrap();
-        std::os::unix::fs::symlink(binary("3.5.16").with_file_name("etcdctl"), dir.join("ctl"))
-            .unwrap();
-        let output = Command::new("sh")
-            .args(["-c", &script])
-            .current_dir(&dir)
-            .env("ETCD", &etcd)
-            .env("ETCDCTL", "./ctl")
-            .env("TMPDIR", scratch.path())
-            .env("ETCD_WAL_DIR", scratch.path().join("the user's own"))
-            .output()
-            .unwrap();
-        assert_eq!(
-            String::from_utf8_lossy(&output.stdout),
-            format!("{label}{wrong}\n"),
-            "{output:?}"
-        );
-        assert!(processes_naming(etcd.to_str().unwrap()).is_empty());
-        assert_eq!(std::fs::read_dir(scratch.path()).unwrap().count(), 1);
-    }
+fn the_defragmentation_bug_of_a_release_is_found_and_shown_without_gauntlet() {
+    let gauntlet = Gauntlet::new();
+    assert_finds_the_defragmentation_bug(&gauntlet, "--store=etcd@3.5.5 --crash-states=10", 5);
+    let dir = gauntlet.out.path().join("runs/latest");
+    let [wrong, right] = assert_script_prints_wrong_value(&dir, "3.5.5", "\"Revision\" : ");
+    let finding = recovers_in(&dir)["findings"][0].to_string();
+    assert!(
+        finding.contains(&format!("revision {wrong}, and the cluster had {right}.")),
+        "{finding}"
+    );
 }

@@ -408,18 +408,13 @@ fn waits_end_with_the_reason_for_an_exit() {
 #[ignore = "slow"]
 fn a_store_that_never_serves_gets_a_verdict() {
     let steps = r#"{ do = "kill", target = "m1", phase = "setup" }, { do = "restart", target = "m1", phase = "setup", wait_ready = false }"#;
-    expect(
-        &prepare("exec sleep 600", 1, steps),
-        RUN,
-        3,
-        "did not serve",
-    );
-    expect(
-        &prepare("exec sleep 600", 1, ""),
-        RUN_COMMAND,
-        2,
-        "does not listen",
-    );
+    let restarted = prepare("exec sleep 600", 1, steps);
+    let started = prepare("exec sleep 600", 1, "");
+    // Both runs only wait for their time limits.
+    std::thread::scope(|scope| {
+        scope.spawn(|| expect(&restarted, RUN, 3, "did not serve"));
+        expect(&started, RUN_COMMAND, 2, "does not listen");
+    });
 }
 
 #[test]

@@ -215,6 +215,26 @@ fn a_request_that_was_never_sent_does_not_meet_no_success() {
     assert!(verdict.contains("never reached"), "{verdict}");
 }
 
+#[test]
+#[ignore = "needs etcd releases"]
+fn a_request_that_waits_for_a_killed_leader_does_not_meet_no_success() {
+    let steps = "{ do = 'wait_caught_up', target = 'follower', as = 'left' },
+        { do = 'kill', target = 'leader' },
+        { do = 'request', target = 'left', send = ['put'], no_success = '6 s' }";
+    let tables = "cluster = { heartbeat = '100 ms', election = '1 s' }";
+    let (code, verdict) = run_steps("etcd@3.7.5", tables, steps);
+    assert_eq!(code, 1, "{verdict}");
+}
+
+#[test]
+#[ignore = "needs etcd releases"]
+fn a_misspelt_label_accuses_no_store() {
+    let steps = r#"{ do = 'expect', target = 'm1', metric = 'grpc_server_handled_total{grpc_cod="OK"}', min = 1, within = '100 ms' }"#;
+    let (code, verdict) = run_steps("etcd@3.7.5", "cluster.members = 1", steps);
+    assert_eq!(code, 2, "{verdict}");
+    assert!(verdict.contains("no label grpc_cod"), "{verdict}");
+}
+
 /// etcd #11198.
 #[test]
 #[ignore = "needs etcd releases"]

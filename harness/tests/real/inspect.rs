@@ -26,15 +26,11 @@ fn inspect(gauntlet: &Gauntlet, files: &[&Path]) -> (serde_json::Value, i32) {
     (serde_json::from_str(&text).unwrap_or_default(), code)
 }
 
-/// <https://github.com/etcd-io/etcd/issues/14685>
-#[test]
-#[ignore = "needs etcd releases"]
-fn a_member_that_will_apply_entries_twice_is_named_with_the_bug() {
-    let gauntlet = Gauntlet::new();
-    let line = gauntlet.run_until_known("14685", &["defrag-crash", "--store=etcd@3.5.1"]);
-    let data = data_dirs(&line);
+/// Inspects the members of a run that has met <https://github.com/etcd-io/etcd/issues/14685>.
+pub(crate) fn assert_names_entries_applied_twice(gauntlet: &Gauntlet, line: &serde_json::Value) {
+    let data = data_dirs(line);
     let members: Vec<&Path> = data.iter().map(PathBuf::as_path).collect();
-    let (found, code) = inspect(&gauntlet, &members);
+    let (found, code) = inspect(gauntlet, &members);
     assert_eq!((code, &found["verdict"]), (1, &"differ".into()), "{found}");
     assert_eq!(found["bug"]["name"], "etcd #14685", "{found}");
     // The run directory and an archive of the members give the same result.
@@ -46,7 +42,7 @@ fn a_member_that_will_apply_entries_twice_is_named_with_the_bug() {
         .unwrap();
     packed.finish().unwrap();
     for whole in [run, &archive] {
-        let (same, code) = inspect(&gauntlet, &[whole]);
+        let (same, code) = inspect(gauntlet, &[whole]);
         assert_eq!(
             (code, &same["keys"]),
             (1, &found["keys"]),
@@ -148,7 +144,7 @@ impl Alone {
         let url = format!("http://{}/v3/kv/put", self.address);
         let body = format!(r#"{{"key":"{key}","value":"{value}"}}"#);
         let until = Instant::now() + Duration::from_secs(20);
-        while ureq::post(&url).send(&body).is_err() {
+        while post(&url, &body).is_err() {
             assert!(Instant::now() < until, "{url} takes no writes");
             std::thread::sleep(Duration::from_millis(100));
         }
@@ -207,7 +203,7 @@ fn running_members_with_auth_are_reached_through_etcdctls_variables() {
             ("enable", "{}"),
         ] {
             let url = format!("http://{}/v3/auth/{call}", member.address);
-            ureq::post(&url).send(body).unwrap();
+            post(&url, body).unwrap();
         }
         member
     });
@@ -230,4 +226,14 @@ fn running_members_with_auth_are_reached_through_etcdctls_variables() {
     // The version needs no login.
     let (_, printed) = call(&["audit"], "");
     assert_eq!(printed.matches("runs etcd 3.6.17").count(), 2, "{printed}");
+}
+
+fn post(url: &str, body: &str) -> reqwest::Result<reqwest::blocking::Response> {
+    let builder = reqwest::blocking::Client::builder();
+    let client = install::http::direct_client(builder, &url.parse().unwrap()).unwrap();
+    client
+        .post(url)
+        .body(body.to_owned())
+        .send()?
+        .error_for_status()
 }

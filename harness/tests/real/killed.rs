@@ -87,7 +87,7 @@ fn a_signal_between_two_runs_ends_the_process() {
             "--members=1",
             "--time=300ms",
         ])
-        .env(harness::install::BASE_URL_VARIABLE, address)
+        .env(install::BASE_URL_VARIABLE, address)
         .env("XDG_CACHE_HOME", gauntlet.out.path())
         .stderr(std::process::Stdio::null())
         .spawn()

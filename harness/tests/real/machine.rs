@@ -1,4 +1,4 @@
-//! What the test machine denies, limits or suspends neither passes unnoticed nor is blamed on the store.
+//! A denial, limit or suspension by the test machine neither passes unnoticed nor is blamed on the store.
 
 use std::os::unix::fs::PermissionsExt as _;
 
@@ -134,6 +134,29 @@ fn a_suspension_is_recorded() {
     assert_script(&dir, script, 0, &[]);
     let observations = text(&dir.path().join("runs/latest/observations.jsonl"));
     assert!(observations.contains(r#""kind":"suspended""#));
+}
+
+#[test]
+fn a_time_that_was_not_observed_does_not_meet_no_success() {
+    let dir = TestDir::new();
+    let scenario = "name = 's'\ntitle = 'S'\ncluster.members = 1\ntraffic.rate = 10\ntraffic.time = '1 s'
+        step = [{ do = 'request', target = 'm1', call = 'KV/Range', request = { key = 'YQ==', revision = 100000 }, no_success = '10 s' }]";
+    std::fs::write(dir.path().join("s.toml"), scenario).unwrap();
+    let script = "gauntlet run s.toml & \
+        until grep -qs 'future revision' runs/latest/observations.jsonl || ! kill -0 $!; do sleep 0.05; done; \
+        kill -STOP $!; sleep 1; kill -CONT $!; wait $!";
+    assert_script(&dir, script, 2, &["suspended"]);
+}
+
+#[test]
+fn a_control_that_the_machine_cannot_run_is_not_a_fault_of_gauntlet() {
+    let dir = TestDir::new();
+    let scenario =
+        "name = 's'\ntitle = 'S'\ncluster.members = 1\ntraffic = { clients = 1, time = '300 ms' }";
+    std::fs::write(dir.path().join("s.toml"), scenario).unwrap();
+    let job = "ulimit -n 256; gauntlet ci s.toml";
+    assert_script(&dir, job, 2, &["may need 1024"]);
+    assert_script(&dir, &format!("{job} --allow-reduced"), 4, &[]);
 }
 
 #[test]

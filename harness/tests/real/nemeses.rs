@@ -247,3 +247,27 @@ fn a_long_hold_on_a_gofail_build_can_be_ended() {
         assert_eq!(run_hold(GOFAIL, "1 h", &step).0, 0, "{action}");
     }
 }
+
+#[test]
+fn a_combination_that_is_saved_with_its_seed_has_the_same_plan() {
+    let dir = crate::support::TestDir::new();
+    let plan = |script: &str| {
+        let output = crate::support::shell_in(dir.path(), script)
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let plan = String::from_utf8(output.stdout).unwrap();
+        let plan = scenarios::plan::Plan::from_toml("plan.toml", &plan).unwrap();
+        (plan.cluster, plan.traffic, plan.steps)
+    };
+    for seed in 1..=4 {
+        let flags = format!("--nemesis pause --workload leases --seed {seed}");
+        let saved = format!(
+            "gauntlet list {flags} > mine.toml && gauntlet run mine.toml --seed {seed} --dry-run"
+        );
+        assert_eq!(
+            plan(&saved),
+            plan(&format!("gauntlet run {flags} --dry-run"))
+        );
+    }
+}

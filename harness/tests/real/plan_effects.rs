@@ -1,4 +1,4 @@
-//! What a plan does to a cluster is not blamed on etcd, and hides nothing of etcd.
+//! A plan's own effects on a cluster are not blamed on etcd, and hide none of etcd's faults.
 
 use crate::operators::{run, run_sound};
 use crate::support::{Gauntlet, text};

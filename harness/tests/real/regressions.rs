@@ -54,9 +54,18 @@ pub(crate) fn write_scenario(gauntlet: &Gauntlet, fields: &str) {
 fn an_auth_store_that_is_never_recovered_fails_the_job() {
     let gauntlet = Gauntlet::new();
     write_build_without(&gauntlet, "auth.(*authStore).Recover");
-    // The file lacks the seed's choices. Their delays can provoke the known bug, which this build has too.
-    let cell = gauntlet.call(&["list", "--nemesis", "hold-snapshot", "--workload", "auth"]);
-    std::fs::write(gauntlet.out.path().join("mine.toml"), cell.stdout).unwrap();
+    write_scenario(
+        &gauntlet,
+        "step = [
+          { do = 'cut', after = '300 ms', target = 'follower', as = 'behind' },
+          { do = 'heal_network', when = { needs_snapshot = 'behind', within = '60 s' }, target = 'behind' },
+          { do = 'sleep', when = { log = 'closed old backend file', of = 'behind', within = '30 s' } },
+          { do = 'sleep', when = { writes = 8 } },
+        ]
+        auth.users.alice = ['k/']
+        cluster = { peer_proxies = true, snapshot_count = 25, flags = ['--snapshot-catchup-entries=5'] }
+        traffic = { profile = 'writes', prefixes = ['k/'], users = ['alice'], clients = 3, rate = 30, time = '500 ms', request_timeout = '300 ms' }",
+    );
     let (code, printed) = job(&gauntlet, &["mine.toml"]);
     // A read of the closed database crashes the member, or blocks it.
     assert!(matches!(code, 1 | 3), "{printed}");
@@ -169,16 +178,24 @@ fn a_wal_that_keeps_its_locks_fails_the_job_in_a_downgrade() {
     assert!(printed.contains("MinimalEtcdVersion"), "{printed}");
 }
 
-/// Runs a job on a build that logs a listed bug's fatal line at its first `failures` starts. `accept` ends the bug's entry.
-fn job_with_listed_failure(accept: &str, failures: usize) -> (Gauntlet, i32, String) {
+const LISTED_LINE: &str = "lost a race";
+/// The member that would log this line interrupts the job first.
+const INTERRUPTION: &str = "interrupts";
+
+/// Runs a job on a build that logs one of these fatal lines at each of its first starts. `accept` ends the entry of the bug
+/// with [`LISTED_LINE`].
+fn job_with_fatal_lines(accept: &str, lines: &[&str]) -> (Gauntlet, i32, String) {
+    let lines = lines.join("' '");
     let gauntlet = Gauntlet::new();
     let dir = gauntlet.out.path();
     let script = format!(
         r#"#!/bin/sh
-        for number in $(seq {failures}); do
+        for line in '{lines}'; do
+          number=$((number + 1))
           case "$*" in */runs/mine/*) ;; *) break ;; esac
           if mkdir '{}/start-'$number 2> /dev/null; then
-            echo '{{"level":"fatal","msg":"lost a race"}}'
+            if [ "$line" = {INTERRUPTION} ]; then kill -TERM $PPID; exec sleep 600; fi
+            echo '{{"level":"fatal","msg":"'"$line"'"}}'
             break
           fi
         done
@@ -202,7 +219,7 @@ fn job_with_listed_failure(accept: &str, failures: usize) -> (Gauntlet, i32, Str
         breaks = ['process-stays-up']
         releases = ['3.5.0..']
         source = 'run'
-        shows = {{ what = 'fatal-line', says = 'lost a race' }}
+        shows = {{ what = 'fatal-line', says = '{LISTED_LINE}' }}
         {accept}"
     );
     std::fs::write(dir.join("known.toml"), known).unwrap();
@@ -213,7 +230,7 @@ fn job_with_listed_failure(accept: &str, failures: usize) -> (Gauntlet, i32, Str
 #[test]
 #[ignore = "needs etcd 3.5.16"]
 fn a_resemblance_that_the_reference_lacks_fails_the_job() {
-    let (gauntlet, code, printed) = job_with_listed_failure("accept = false", 99);
+    let (gauntlet, code, printed) = job_with_fatal_lines("accept = false", &[LISTED_LINE; 99]);
     assert_eq!(code, 1, "{printed}");
     let rates = "it recurred in 6 of 6 repeats, and etcd 3.5.16 had it in 0 of 6 runs";
     assert!(
@@ -228,11 +245,24 @@ fn a_resemblance_that_the_reference_lacks_fails_the_job() {
 
 #[test]
 fn a_resemblance_passes_if_it_does_not_recur() {
-    let (gauntlet, code, printed) = job_with_listed_failure("accept = false", 1);
+    let (gauntlet, code, printed) = job_with_fatal_lines("accept = false", &[LISTED_LINE]);
     assert_eq!(code, 0, "{printed}");
     assert!(printed.contains("Known bugs race"), "{printed}");
     let page = text(&gauntlet.out.path().join("runs/index.html"));
     assert!(page.contains("it did not recur in 4 repeats"), "{printed}");
+}
+
+#[test]
+fn a_resemblance_is_not_a_known_bug_if_the_job_ends_before_its_repeats() {
+    for (line, exit, cause) in [
+        ("disk melted", 1, "disk melted"),
+        (INTERRUPTION, 2, "repeats have not ruled out a regression"),
+    ] {
+        let (_, code, printed) = job_with_fatal_lines("accept = false", &[LISTED_LINE, line]);
+        assert_eq!(code, exit, "{printed}");
+        assert!(printed.contains(cause), "{printed}");
+        assert!(!printed.contains("Known bugs"), "{printed}");
+    }
 }
 
 #[test]
@@ -241,7 +271,7 @@ fn a_bug_that_the_users_file_accepts_is_not_repeated() {
         "",
         "accept = false\n[[accept]]\ndifference = 'bug:race'\nreason = 'r'",
     ] {
-        let (gauntlet, code, printed) = job_with_listed_failure(accept, 9);
+        let (gauntlet, code, printed) = job_with_fatal_lines(accept, &[LISTED_LINE; 9]);
         assert_eq!(code, 0, "{printed}");
         assert!(!gauntlet.out.path().join("start-2").exists());
     }

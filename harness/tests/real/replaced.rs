@@ -1,6 +1,7 @@
 //! `member_add` with `reuse`, on real members.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use serde_json::Value;
 
@@ -49,18 +50,13 @@ fn a_successor_has_the_old_name_and_addresses_but_its_own_id_and_records() {
     }
     let ids = ["m2", "m4"].map(|member| logged(member, "local-member-id"));
     assert!(!ids[0].is_empty() && ids[0].is_disjoint(&ids[1]), "{ids:?}");
+
+    assert_removal_waited_for_polls(dir);
 }
 
 /// The first polls start together with the step. One that overlaps the removal can trigger etcd's PR 22188.
-#[test]
-#[ignore = "needs etcd 3.5.37"]
-fn a_removal_waits_for_the_polls_of_its_target() {
+fn assert_removal_waited_for_polls(dir: &Path) {
     const DRAIN_LIMIT_NS: u64 = 300_000_000;
-    let gauntlet = Gauntlet::new();
-    let dir = gauntlet.out.path();
-    std::fs::write(dir.join("replaced.toml"), SCENARIO).unwrap();
-    gauntlet.call(&["run", "replaced.toml", "--store", "etcd@3.5.37"]);
-
     let records = |file: &str| -> Vec<Value> {
         let lines = text(&dir.join("runs/latest").join(file));
         let lines = lines.lines();

@@ -199,14 +199,30 @@ fn crash_states_damage_and_a_restore_of_an_earlier_release_are_reproduced() {
     }
 }
 
+/// Always meets #14685. Clients are paused, because their requests would vary the symptom.
+const KILLED_AFTER_DEFRAGMENTATION: &str = r#"
+name = "killed"
+title = "A kill right after a defragmentation"
+step = [
+  { do = "clients_pause" },
+  { do = "puts", count = 5, prefix = "k/" },
+  { do = "defragment", target = "m1" },
+  { do = "kill", target = "m1" },
+  { do = "restart", target = "m1" },
+]
+cluster = { members = 1, flags = ["--backend-batch-interval=60s"] }
+traffic = { profile = "writes", time = "200 ms", clients = 1, rate = 10, request_timeout = "30 s" }
+"#;
+
 #[test]
 #[ignore = "needs ptrace, and etcd 3.5.5, 3.5.16 and 3.7.4"]
 fn a_planted_bug_is_reproduced_on_other_stores() {
     let gauntlet = Gauntlet::new();
     let dir = gauntlet.out.path();
+    fs::write(dir.join("killed.toml"), KILLED_AFTER_DEFRAGMENTATION).unwrap();
     shell(
         dir,
-        "gauntlet run defrag-crash --bug 14685 --seed 1 --out first",
+        "gauntlet run killed.toml --bug 14685 --seed 1 --out first",
         1,
     );
     for (args, code, message) in [
@@ -229,5 +245,31 @@ fn a_planted_bug_is_reproduced_on_other_stores() {
     ] {
         let printed = shell(dir, &format!("gauntlet reproduce {args}"), code);
         assert!(printed.contains(message), "{args}: {printed}");
+    }
+}
+
+#[test]
+#[cfg(target_arch = "x86_64")]
+#[ignore = "needs ptrace"]
+fn a_crash_state_is_restarted_after_prow_has_renamed_it() {
+    let gauntlet = Gauntlet::new();
+    let dir = gauntlet.out.path();
+    fs::write(dir.join("mine.toml"), crate::crash_states::DEFRAGMENTS).unwrap();
+    shell(
+        dir,
+        "gauntlet run mine.toml --crash-states=10 --bug 14685 --out job",
+        1,
+    );
+    for (rename, source) in [
+        ("mv $file ${file%.gz}", "copy"),
+        ("gunzip $file", "copy.tar"),
+    ] {
+        let script = format!(
+            "rm -rf copy; cp -r job/latest/ copy; for file in copy/*.gz; do {rename}; done
+            tar --exclude=data -cf copy.tar copy; gauntlet reproduce {source} --runs 1"
+        );
+        shell(dir, &script, 0);
+        assert!(text(&dir.join("runs/latest/report.html")).contains("The kept crash state"));
+        assert!(dir.join("runs/latest/crash-state.tar.gz").exists());
     }
 }

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use checker::history::Folder;
 use checker::verdict::Verdict;
-use runner::run::segments::{kept, summaries};
+use runner::judging::sealed::{kept, summaries};
 
 use crate::support::{Gauntlet, wait_until};
 

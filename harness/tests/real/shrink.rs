@@ -3,10 +3,11 @@
 use std::path::Path;
 use std::process::Command;
 
-use checker::verdict::Guarantee;
+use checker::verdict::{Guarantee, Verdict};
 use scenarios::Overrides;
 use scenarios::plan::Plan;
 
+use crate::reproduce::shell;
 use crate::support::{Gauntlet, TestDir, consecutive_ports, processes_naming, text, write_build};
 
 fn plan_of(scenario: &str) -> Plan {
@@ -29,9 +30,11 @@ fn scripts_fail_on_the_faulty_release_and_pass_on_the_fixed_one() {
         ("defrag-crash", Guarantee::Linearizable),
         ("auth-member-add", Guarantee::AuthConsistent),
     ] {
-        let script =
-            hunter::issue::script_of(&plan_of(scenario), &[guarantee, Guarantee::Converges])
-                .unwrap();
+        let script = search::hunter::issue::script_of(
+            &plan_of(scenario),
+            &[guarantee, Guarantee::Converges],
+        )
+        .unwrap();
         for (store, code) in [("etcd@3.5.5", 1), ("etcd@3.5.16", 0)] {
             let dir = TestDir::new();
             let etcd = runner::campaign::resolve(store, &[])
@@ -126,6 +129,96 @@ fn a_shrunk_plan_keeps_the_premise_of_its_expectation() {
         let rerun: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
         assert_eq!(rerun["passed"], 1, "{rerun}");
     }
+}
+
+/// With both planted bugs, a run's headline is the diverged member, and every run has wrong previous values too.
+const TWO_BUGS: &str = r#"
+name = "two-bugs"
+title = "A defragmentation and a kill, under concurrent puts"
+cluster = { heartbeat = "100 ms", election = "1 s", flags = ["--backend-batch-interval=60s"] }
+traffic = { profile = "writes", time = "100 ms", clients = 8, keys = 1, rate = 50, request_timeout = "30 s", weights.put = 1000 }
+step = [
+  { do = "puts", when = { revision = 100, within = "2 min" }, count = 5, prefix = "p/" },
+  { do = "defragment", target = "m1" },
+  { do = "kill", target = "m1" },
+  { do = "restart", target = "m1" },
+]
+"#;
+
+#[test]
+#[ignore = "needs processor time: shrinking has a time limit"]
+fn a_page_and_its_command_are_about_the_headline_alone() {
+    let dir = TestDir::new();
+    let dir = dir.path();
+    std::fs::write(dir.join("two.toml"), TWO_BUGS).unwrap();
+    write_build(&dir.join("both/etcd"), "--bug=prev-kv --bug=14685");
+    write_build(&dir.join("one/etcd"), "--bug=prev-kv");
+    let log = shell(dir, "gauntlet run two.toml --store both/etcd --seed 1", 1);
+    assert!(log.contains("m1 has different data"), "{log}");
+    assert!(text(&dir.join("runs/latest/verdict.json")).contains(r#""what": "previous""#));
+
+    let log = shell(
+        dir,
+        "gauntlet shrink runs/latest --store both/etcd --for 40s --out small",
+        0,
+    );
+    assert!(log.find("plan.toml").expect(&log) < log.find("README.md").expect(&log));
+    let page = text(&dir.join("small/latest/README.md"));
+    for part in [
+        "# m1 has different data from m2 and m3, after a defragmentation and a kill\n",
+        "`--backend-batch-interval=60s`",
+        "efragment `m1`.\n",
+    ] {
+        assert!(page.contains(part), "{part}\n{page}");
+    }
+    assert!(!page.contains("previous"), "{page}");
+    for source in ["runs/latest", "small/latest/report.html"] {
+        let reproduce =
+            format!("gauntlet reproduce {source} --store one/etcd --runs 1 --out again");
+        shell(dir, &reproduce, 1);
+    }
+}
+
+#[test]
+#[cfg(target_arch = "x86_64")]
+#[ignore = "needs ptrace and processor time"]
+fn a_bad_crash_state_does_not_count_for_another_headline() {
+    let dir = TestDir::new();
+    let dir = dir.path();
+    std::fs::write(dir.join("mine.toml"), crate::crash_states::DEFRAGMENTS).unwrap();
+    shell(
+        dir,
+        "gauntlet run mine.toml --crash-states=20 --bug 14685 --seed 1",
+        1,
+    );
+    // Every run of the plan has the bad state. Only this one has a wrong watch too, which makes the better headline.
+    let mut verdict = runner::judging::read_verdict(&dir.join("runs/latest")).unwrap();
+    let mut checks = verdict.checks.iter_mut();
+    let watch = checks
+        .find(|check| check.guarantee == Guarantee::Watch)
+        .unwrap();
+    let finding = serde_json::json!({"title": "", "explanation": [], "kind": {"what": "unique"}, "issue": "etcd #14685"});
+    watch.verdict = Verdict::Violated;
+    watch.findings = vec![serde_json::from_value(finding).unwrap()];
+    std::fs::write(
+        dir.join("runs/latest/verdict.json"),
+        serde_json::to_vec(&verdict).unwrap(),
+    )
+    .unwrap();
+
+    // The first run has been counted once a second has begun.
+    let shrink = "tar -C runs/latest -cf run.tar plan.toml verdict.json
+        gauntlet shrink run.tar --for 20m --jobs 1 --out small --json 2> log &
+        touch begun
+        while kill -0 $! && [ $(sort -u begun | wc -l) -lt 2 ]; do
+            ls -d small/.shrink-*/defragments/2* >> begun 2> /dev/null || true
+            sleep 0.1
+        done
+        kill $!
+        wait $! || true";
+    let result: serde_json::Value = serde_json::from_str(&shell(dir, shrink, 0)).unwrap();
+    assert_eq!(result["original"]["reproduced"], 0, "{result}");
+    assert_ne!(result["original"]["runs"], 0, "{result}");
 }
 
 #[test]

@@ -174,7 +174,7 @@ fn walk(release: &str, absent: &[&str]) {
     }
     assert_eq!(run(&Gauntlet::new(), release, "", GOFAIL).0, NOTHING_RAN);
     let missing = Vec::from_iter(
-        measure::names()
+        checker::measure::names()
             .into_iter()
             .filter(|name| !measured.contains(name)),
     );

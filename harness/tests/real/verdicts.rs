@@ -1,14 +1,12 @@
 //! Expected verdicts on known releases, and the contents of a run directory.
 
 use crate::cluster::read_history;
+use crate::inspect::assert_names_entries_applied_twice;
 use crate::support::{Gauntlet, dir_of, text};
 
 /// Whether a request of the plan's clients succeeded. A run waits for that, but the number depends on the machine.
 fn has_served_traffic(dir: &std::path::Path) -> bool {
-    let clients = runner::run::judging::read_plan(dir)
-        .unwrap()
-        .traffic
-        .clients;
+    let clients = runner::judging::read_plan(dir).unwrap().traffic.clients;
     let mut requests = std::collections::BTreeSet::new();
     read_history(dir).lines().any(|line| {
         let record: serde_json::Value = serde_json::from_str(line).unwrap();
@@ -64,7 +62,7 @@ fn steady_traffic_holds_on_each_release_and_leaves_a_whole_run_directory() {
 /// <https://github.com/etcd-io/etcd/issues/14685>
 #[test]
 #[ignore = "needs etcd releases"]
-fn issue_14685_is_found_in_3_5_1_explained_and_checked_again_offline() {
+fn issue_14685_is_found_in_3_5_1_explained_checked_offline_and_reproduced() {
     let gauntlet = Gauntlet::new();
     let line = gauntlet.run_until_known("14685", &["defrag-crash", "--store=etcd@3.5.1"]);
     let dir = dir_of(&line);
@@ -89,6 +87,20 @@ fn issue_14685_is_found_in_3_5_1_explained_and_checked_again_offline() {
         printed.contains("the same as the stored verdict"),
         "{printed}"
     );
+
+    assert_names_entries_applied_twice(&gauntlet, &line);
+    assert_reproduced_only_without_fix(&gauntlet, dir.to_str().unwrap());
+}
+
+fn assert_reproduced_only_without_fix(gauntlet: &Gauntlet, dir: &str) {
+    let output = gauntlet.call(&["reproduce", dir]);
+    let printed = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert_eq!(output.status.code(), Some(0), "{printed}");
+    assert!(printed.contains("reproduced in 1 of"), "{printed}");
+
+    let fixed = gauntlet.call(&["reproduce", dir, "--store=etcd@3.5.16", "--attempts=1"]);
+    assert_eq!(fixed.status.code(), Some(1), "{fixed:?}");
+    assert!(String::from_utf8_lossy(&fixed.stderr).contains("The binary differs"));
 }
 
 #[test]
@@ -123,23 +135,6 @@ fn member_added_under_auth_rejects_tokens_in_3_5_1_and_not_in_3_5_16() {
         "13205",
         &["auth-member-add", "--store=etcd@3.5.16", "--seed=1"],
     );
-}
-
-#[test]
-#[ignore = "needs etcd releases"]
-fn a_violation_is_reproduced_from_its_directory() {
-    let gauntlet = Gauntlet::new();
-    let line = gauntlet.run_until_known("14685", &["defrag-crash", "--store=etcd@3.5.0"]);
-    let dir = dir_of(&line);
-    let dir = dir.to_str().unwrap();
-    let output = gauntlet.call(&["reproduce", dir]);
-    let printed = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert_eq!(output.status.code(), Some(0), "{printed}");
-    assert!(printed.contains("reproduced in 1 of"), "{printed}");
-
-    let fixed = gauntlet.call(&["reproduce", dir, "--store=etcd@3.5.16", "--attempts=1"]);
-    assert_eq!(fixed.status.code(), Some(1), "{fixed:?}");
-    assert!(String::from_utf8_lossy(&fixed.stderr).contains("The binary differs"));
 }
 
 #[test]

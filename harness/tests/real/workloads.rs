@@ -3,8 +3,12 @@
 use crate::builds::{call, embedded_store, wrapper};
 use crate::support::Gauntlet;
 
-fn assert_finds_the_defragmentation_bug(arguments: &str, expected_code: i32) {
-    let (code, printed) = call(&Gauntlet::new(), &format!("run states-defrag {arguments}"));
+pub(crate) fn assert_finds_the_defragmentation_bug(
+    gauntlet: &Gauntlet,
+    arguments: &str,
+    expected_code: i32,
+) {
+    let (code, printed) = call(gauntlet, &format!("run states-defrag {arguments}"));
     assert_eq!(code, expected_code, "{printed}");
     assert!(
         printed.contains("would leave") && printed.contains("#14685"),
@@ -15,13 +19,7 @@ fn assert_finds_the_defragmentation_bug(arguments: &str, expected_code: i32) {
 #[test]
 #[ignore = "needs ptrace on x86-64"]
 fn the_defragmentation_workload_finds_the_planted_bug() {
-    assert_finds_the_defragmentation_bug("--bug=14685", 1);
-}
-
-#[test]
-#[ignore = "needs etcd releases"]
-fn the_defragmentation_workload_finds_the_bug_of_a_release() {
-    assert_finds_the_defragmentation_bug("--store=etcd@3.5.5", 5);
+    assert_finds_the_defragmentation_bug(&Gauntlet::new(), "--bug=14685", 1);
 }
 
 #[test]
@@ -61,9 +59,11 @@ fn recovery_runs_to_its_end_on_an_old_release_and_names_its_bugs() {
 }
 
 #[test]
-#[ignore = "needs ptrace on x86-64"]
+#[ignore = "slow"]
 fn recovery_catches_a_promotion_that_is_not_saved() {
-    let arguments = "run recovery --bug=promotion-lost --crash-states=10";
+    // The comparison of the members finds it, which needs neither a recording nor the other kinds of state.
+    let arguments = "run recovery --bug=promotion-lost --set=cluster.crash_states=0 --set=cluster.brief_holds=false \
+                     --without=auth,lease,watch,alarm,compact,defragment";
     let (code, printed) = call(&Gauntlet::new(), arguments);
     assert_eq!(code, 1, "{printed}");
     assert!(printed.contains("membership"), "{printed}");

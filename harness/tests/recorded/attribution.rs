@@ -25,7 +25,7 @@ fn gauntlet(dir: &Path, args: &str) -> (Option<i32>, String) {
 
 /// Rewrites a run's plan to say that it ran on this etcd release, with nothing planted.
 fn relabel(dir: &Path, version: &str) {
-    let mut plan = harness::judging::read_plan(dir).expect("a plan");
+    let mut plan = runner::judging::read_plan(dir).expect("a plan");
     plan.planted = None;
     plan.store = scenarios::plan::StorePin {
         spec: format!("etcd@{version}"),
@@ -83,7 +83,7 @@ fn the_scenario_of_a_divergence_bug_does_not_explain_a_hash_defect() {
         dir.path(),
     );
     relabel(dir.path(), "3.5.1");
-    let (judgement, _) = harness::judging::judge(dir.path()).expect("a run");
+    let (judgement, _) = runner::judging::judge(dir.path()).expect("a run");
     assert_eq!((judgement.exit, judgement.known), (1, Vec::new()));
 }
 
@@ -110,7 +110,7 @@ fn a_fixed_bug_that_is_back_is_named_and_stays_new() {
         let dir = tempfile::tempdir().expect("a directory");
         unpack(&Path::new(RUNS).join(format!("{run}.tar.gz")), dir.path());
         relabel(dir.path(), version);
-        let (judgement, story) = harness::judging::judge(dir.path()).expect("a run");
+        let (judgement, story) = runner::judging::judge(dir.path()).expect("a run");
         assert_eq!(judgement.exit, 1, "{run}");
         let named = story.fix.strip_prefix("This resembles ");
         let named = named.and_then(|rest| rest.strip_suffix(". The build may lack the fix."));
@@ -127,7 +127,7 @@ fn a_custom_build_has_the_open_bugs_of_its_version() {
     );
     for (version, is_known) in [("3.8.0-alpha.0", true), ("3.6.17", false)] {
         relabel(dir.path(), version);
-        let (judgement, _) = harness::judging::judge(dir.path()).expect("a run");
+        let (judgement, _) = runner::judging::judge(dir.path()).expect("a run");
         assert_eq!(judgement.new == 0, is_known, "{}", judgement.summary);
     }
 }
@@ -149,14 +149,14 @@ fn a_misspelt_signature_loads_with_a_warning() {
 /// Code that may contain bug IDs, because it does not decide whether a finding is known.
 const MAY_NAME_BUGS: [&str; 6] = [
     // Switches that plant a bug: in the embedded store, in the design models, and for a suite's control run.
-    "store/src/",
+    "harness/store/src/",
     "scenarios/src/models/",
     "harness/runner/src/campaign/suite/",
     // Notes in the tables of etcd's behaviour, which cite issues as sources.
-    "api/src/",
+    "checker/api/src/",
     // Two kinds of finding have the same name as a bug.
     "checker/src/verdict/finding_kind.rs",
-    "checker/model/src/difference.rs",
+    "checker/src/model/difference.rs",
 ];
 
 /// Comments, tests and example command lines may name bugs too.
@@ -230,7 +230,7 @@ fn a_run_of_the_users_build_only_resembles_a_bug_unless_the_user_accepts_it() {
     };
     relabel(dir.path(), "3.7.4");
     assert!(!resembles("check ."));
-    let mut plan = harness::judging::read_plan(dir.path()).expect("a plan");
+    let mut plan = runner::judging::read_plan(dir.path()).expect("a plan");
     plan.store.spec = "bin/etcd".into();
     write(dir.path(), "plan.toml", &plan.to_toml());
     assert!(resembles("check ."));
@@ -259,7 +259,7 @@ fn only_a_users_entry_names_a_scenario_that_shadows_a_built_in_one() {
     let row = "[[bug]]\nid = \"ours\"\ntitle = \"t\"\ncosts = \"c\"\nseverity = \"data\"\nsource = \"run\"\n\
                breaks = [\"serializable\"]\nreleases = [\"3.5.0..\"]\nscenarios = [\"compact-rewrite\"]\n";
     write(dir.path(), "bugs.toml", row);
-    let mut plan = harness::judging::read_plan(dir.path()).expect("a plan");
+    let mut plan = runner::judging::read_plan(dir.path()).expect("a plan");
     plan.scenario = "compact-rewrite".into();
     let by_scenario = |plan: &scenarios::plan::Plan, args| {
         write(dir.path(), "plan.toml", &plan.to_toml());
@@ -283,10 +283,10 @@ fn a_denied_transaction_points_to_its_read_only_if_that_is_forbidden() {
             dir.path(),
         );
         relabel(dir.path(), "3.5.5");
-        let mut plan = harness::judging::read_plan(dir.path()).expect("a plan");
+        let mut plan = runner::judging::read_plan(dir.path()).expect("a plan");
         plan.scenario = "mine".into();
         write(dir.path(), "plan.toml", &plan.to_toml());
-        let (judgement, _) = harness::judging::judge(dir.path()).expect("a run");
+        let (judgement, _) = runner::judging::judge(dir.path()).expect("a run");
         let known = Vec::from_iter(judgement.known.into_iter().map(|known| known.issue));
         assert_eq!((known, judgement.new), (vec![format!("etcd #{bug}")], 0));
     }
@@ -306,7 +306,7 @@ fn a_trigger_explains_no_harm_that_it_cannot_have_caused() {
             &Path::new(RUNS).join(format!("3.6.17/{name}.tar.gz")),
             dir.path(),
         );
-        let judgement = harness::judging::judgement(dir.path()).expect("a run");
+        let judgement = runner::judging::judgement(dir.path()).expect("a run");
         assert_eq!(judgement.exit, 1, "{name}: {}", judgement.summary);
     }
 }

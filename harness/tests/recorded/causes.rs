@@ -172,6 +172,9 @@ impl Script {
             }
             "repeated-read-index" => {
                 self.effect("retried_read_index");
+                self.add("ended-term");
+            }
+            "ended-term" => {
                 self.term += 1;
                 self.ask_on(
                     "m1",

@@ -29,6 +29,7 @@ enum Cause {
 const CAUSES: &[(&str, Cause)] = &[
     ("3.5.16/auth-member-add-14571", Fault("member_add")),
     ("3.5.16/defrag-crash-14685", Fault("kill")),
+    ("3.5.5/auth-member-crash", Fault("member_add")),
     ("3.5.5/defrag-crash-of-two", Fault("kill")),
     ("3.6.17/skipped-put", Fault("hit")),
     ("embedded/apply-crash-13766", Fault("kill")),
@@ -248,7 +249,7 @@ fn false_statements(dir: &Path, cause: Cause) -> Vec<String> {
     let recorded = Recorded::read(dir).expect("a run");
     let run = Run::of(&recorded, About::default());
     let truth = Truth::of(&run, cause);
-    let (judgement, story) = harness::judging::judge(dir).expect("a run");
+    let (judgement, story) = runner::judging::judge(dir).expect("a run");
     let mut wrong = flaws_of_proof(&run, &truth, &story);
     if !truth.admits(&story.odd, story.since) {
         wrong.push(format!("{} (since {:?})", story.sentence, story.since));
@@ -276,7 +277,7 @@ fn every_planted_bug_is_proved_on_a_faulty_member_after_its_cause(extent: Extent
     for (name, cause) in extent.cases(CAUSES, 8) {
         let dir = tempfile::tempdir().expect("a directory");
         unpack(&Path::new(RUNS).join(format!("{name}.tar.gz")), dir.path());
-        let plan = harness::judging::read_plan(dir.path()).expect("a plan");
+        let plan = runner::judging::read_plan(dir.path()).expect("a plan");
         if let Some(planted) = plan.planted {
             unrecorded.remove(planted.issue.as_str());
         }

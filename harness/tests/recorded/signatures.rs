@@ -135,7 +135,7 @@ fn check_scripted(bug: &'static Bug, signature: &Signature) -> Option<&'static s
 
 /// Checks each violation of a recorded run that matches a signature of its bug. Returns the bug, and what is wrong.
 fn check_recorded(dir: &std::path::Path) -> Vec<(&'static Bug, Option<String>)> {
-    let judgement = harness::judging::judgement(dir).expect("a run");
+    let judgement = runner::judging::judgement(dir).expect("a run");
     let recorded = Recorded::read(dir).expect("a run");
     let run = Run::of(&recorded, about(&recorded));
     let mut results = Vec::new();
@@ -209,6 +209,13 @@ fn without(recorded: &Recorded, cause: &str) -> Recorded {
         "changed-accounts" => remove(&mut run, r#""op":"auth""#),
         "changed-release" => remove(&mut run, r#""type":"membership""#),
         "refused-read-in-txn" => remove(&mut run, r#""origin":"server""#),
+        "removed" => remove(&mut run, r#""call":"remove""#),
+        "ended-term" => {
+            let one_term =
+                |text: &str| Some(text.replace(r#""raft_term":""#, r#""raft_term":"7","was":""#));
+            edit(&mut run.history, one_term);
+            edit(&mut run.observations, one_term);
+        }
         "joined" => remove(&mut run, r#""kind":"started""#),
         "endless-ttl" => remove(&mut run, r#""ttl":9223372036"#),
         "killed" => {

@@ -129,6 +129,6 @@ impl Records {
     /// Writes the run to `dir`, and checks it.
     pub(super) fn judge(&self, dir: &Path) -> Judgement {
         self.write(dir, &Vec::from_iter(&self.lines));
-        harness::judging::judgement(dir).unwrap()
+        runner::judging::judgement(dir).unwrap()
     }
 }

@@ -11,7 +11,7 @@ use checker::linearizable::{self, OrderStep, Outcome};
 use checker::model::Store;
 use checker::run::{About, Class, Op, Recorded, Run, Watch};
 use checker::verdict::Judgement;
-use runner::run::segments::check_sealed;
+use runner::sealer::check_sealed;
 use serde_json::json;
 use testkit::Rng;
 use testkit::segments::{BOUNDARY_NS, boundary};
@@ -181,11 +181,11 @@ impl Cutter {
                 std::fs::rename(dir.join("start.json.gz"), segment.join("start.json.gz")).unwrap();
             }
             if !check_sealed(dir, sealed + 1).unwrap() {
-                return harness::judging::read_verdict(&segment).unwrap();
+                return runner::judging::read_verdict(&segment).unwrap();
             }
             start = end;
         }
-        harness::judging::judgement(dir).unwrap()
+        runner::judging::judgement(dir).unwrap()
     }
 }
 

@@ -2,7 +2,6 @@
 //!
 //! | file | command |
 //! | --- | --- |
-//! | `run.tar.gz` | `run ../6a309f8/short.toml --seed 6` |
 //! | `long.tar.gz` | `run long.toml --seed 1 --time 4s --store etcd@3.6.17`, with `GAUNTLET_SEGMENT_SIZE=100KiB` |
 //! | `comparison.tar.gz` | `ci steady --seed 1 --store embedded --against embedded --bug prev-kv` |
 //!

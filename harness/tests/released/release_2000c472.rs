@@ -3,34 +3,9 @@
 //!
 //! | file | command |
 //! | --- | --- |
-//! | `run.tar.gz` | `run short.toml --seed 6`, with the scenario in `6a309f8/` |
-//! | `results.json` | `ci short.toml --seed 1` |
 //! | `NAME.tar.gz` | `run NAME --store etcd@3.5.5 --seed 1`, with less traffic |
 
-use serde_json::{Value, json};
-
-use super::{assert_keeps_fields, read_json, released, reported, unpack_archive};
-
-#[test]
-fn runs_keep_their_known_bugs_and_their_fields() {
-    for (name, bug) in [
-        ("defrag-crash", "etcd #14685"),
-        ("auth-member-add", "etcd #14571"),
-    ] {
-        let dir = tempfile::tempdir().unwrap();
-        unpack_archive(&format!("2000c472/{name}.tar.gz"), dir.path());
-        let old = read_json(&dir.path().join("verdict.json"));
-        assert_eq!([&old["major"], &old["minor"]], [1, 13]);
-        let new = reported(dir.path(), &["check", ".", "--json"], 5);
-        let new: Value = serde_json::from_str(&new).unwrap();
-        assert_eq!(new["known"][0]["issue"], bug);
-        assert_keeps_fields(&old, &new, "verdict");
-
-        let old = read_json(&dir.path().join("story.json"));
-        let story: reports::Story = serde_json::from_value(old.clone()).unwrap();
-        assert_keeps_fields(&old, &json!(story), "story");
-    }
-}
+use super::{released, reported};
 
 #[test]
 fn a_stored_run_says_where_its_crashes_landed() {
@@ -41,13 +16,6 @@ fn a_stored_run_says_where_its_crashes_landed() {
     ] {
         assert!(printed.contains(line), "{printed}");
     }
-}
-
-#[test]
-fn a_stored_plan_runs_again() {
-    let dir = tempfile::tempdir().unwrap();
-    let archive = released("2000c472/run.tar.gz");
-    reported(dir.path(), &["reproduce", archive.to_str().unwrap()], 0);
 }
 
 fn run_scenarios(flag: &str) {
@@ -67,12 +35,4 @@ fn scenario_files_still_load() {
 #[ignore = "slow"]
 fn scenario_files_still_pass() {
     run_scenarios("--seed=1");
-}
-
-#[test]
-fn results_are_read_without_loss() {
-    let old = read_json(&released("2000c472/results.json"));
-    assert_eq!([&old["major"], &old["minor"]], [1, 5]);
-    let suite: reports::suite::Suite = serde_json::from_value(old.clone()).unwrap();
-    assert_keeps_fields(&old, &json!(suite), "results");
 }

@@ -3,14 +3,11 @@
 //!
 //! | file | command |
 //! | --- | --- |
-//! | `run.tar.gz` | `run short.toml --seed 6`, with the scenario in `6a309f8/` |
-//! | `results.json` | `ci short.toml --seed 1` |
 //! | `defrag-crash.tar.gz` | `run defrag-crash --store etcd@3.5.5 --seed 1 --set traffic.rate=20` |
 
 use scenarios::plan::Plan;
-use serde_json::json;
 
-use super::{assert_keeps_fields, read_json, released, reported, unpack_archive};
+use super::{assert_keeps_fields, read_json, reported, unpack_archive};
 
 #[test]
 fn a_run_keeps_its_verdict_and_the_stages_that_were_functions() {
@@ -28,12 +25,4 @@ fn a_run_keeps_its_verdict_and_the_stages_that_were_functions() {
     reported(dir.path(), &["report", "."], 0);
     let report = std::fs::read_to_string(dir.path().join("report.html")).unwrap();
     assert!(report.contains("during the copy"));
-}
-
-#[test]
-fn results_are_read_without_loss() {
-    let old = read_json(&released("20e1f461/results.json"));
-    assert_eq!([&old["major"], &old["minor"]], [1, 5]);
-    let suite: reports::suite::Suite = serde_json::from_value(old.clone()).unwrap();
-    assert_keeps_fields(&old, &json!(suite), "results");
 }

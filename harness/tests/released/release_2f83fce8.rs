@@ -3,11 +3,9 @@
 //!
 //! | file | command |
 //! | --- | --- |
-//! | `run.tar.gz` | `run short.toml --seed 6`, with the scenario in `6a309f8/` |
-//! | `results.json` | `ci short.toml --seed 1` |
 //! | `NAME.tar.gz` | `run NAME --store etcd@3.5.5 --seed 1`, with less traffic |
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::{
     assert_keeps_fields, assert_same_steps, read_json, released, reported, unpack_archive,
@@ -46,13 +44,6 @@ fn runs_keep_their_known_bugs_their_fields_and_the_stages_of_their_crashes() {
 }
 
 #[test]
-fn a_stored_plan_runs_again() {
-    let dir = tempfile::tempdir().unwrap();
-    let archive = released("2f83fce8/run.tar.gz");
-    reported(dir.path(), &["reproduce", archive.to_str().unwrap()], 0);
-}
-
-#[test]
 fn scenario_files_keep_their_stages() {
     for (name, _) in SCENARIOS {
         let dir = tempfile::tempdir().unwrap();
@@ -65,12 +56,4 @@ fn scenario_files_keep_their_stages() {
         assert_eq!(plan.stages().len(), 2);
         assert_same_steps(&plan, &stored);
     }
-}
-
-#[test]
-fn results_are_read_without_loss() {
-    let old = read_json(&released("2f83fce8/results.json"));
-    assert_eq!([&old["major"], &old["minor"]], [1, 5]);
-    let suite: reports::suite::Suite = serde_json::from_value(old.clone()).unwrap();
-    assert_keeps_fields(&old, &json!(suite), "results");
 }

@@ -2,7 +2,6 @@
 //!
 //! | file | command |
 //! | --- | --- |
-//! | `run.tar.gz` | `run short.toml --seed 6`, with the scenario in `6a309f8/` |
 //! | `defragments.tar.gz` | `run defragments.toml --store etcd@3.5.5 --seed 1` |
 
 use std::fs;
@@ -10,21 +9,11 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::{assert_keeps_fields, read_json, released, reported, unpack_archive};
+use super::{released, reported, unpack_archive};
 
 fn checked(dir: &Path, flags: &[&str], code: i32) -> Value {
     let args = [&["check", ".", "--json"], flags].concat();
     serde_json::from_str(&reported(dir, &args, code)).unwrap()
-}
-
-#[test]
-fn a_run_without_records_of_defects_keeps_its_known_bug() {
-    let dir = tempfile::tempdir().unwrap();
-    unpack_archive("4404ce5e/defragments.tar.gz", dir.path());
-    let old = read_json(&dir.path().join("verdict.json"));
-    let new = checked(dir.path(), &[], 5);
-    assert_eq!(new["known"][0]["issue"], "etcd #14685");
-    assert_keeps_fields(&old, &new, "verdict");
 }
 
 #[test]

@@ -3,8 +3,6 @@
 //!
 //! | file | command |
 //! | --- | --- |
-//! | `run.tar.gz` | `run short.toml --seed 6`, with the scenario in `6a309f8/` |
-//! | `results.json` | `ci short.toml --seed 1` |
 //! | `two-snapshots.tar.gz` | `run two-snapshots --store etcd@3.7.5 --seed 1`, with less traffic |
 //! | `replace-member.tar.gz` | `run replace-member --store etcd@3.5.5 --seed 1`, with less traffic |
 //! | `older-snapshot.tar.gz` | the scenario in `docs/findings/older-snapshot-last.md`, with less traffic |
@@ -14,9 +12,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::{
-    assert_keeps_fields, assert_same_steps, read_json, released, reported, unpack_archive,
-};
+use super::{assert_same_steps, released, reported, unpack_archive};
 
 fn known_bugs(verdict: &Value) -> Vec<&str> {
     let known = verdict["known"].as_array().unwrap().iter();
@@ -25,24 +21,6 @@ fn known_bugs(verdict: &Value) -> Vec<&str> {
 
 fn check(dir: &Path, code: i32) -> Value {
     serde_json::from_str(&reported(dir, &["check", ".", "--json"], code)).unwrap()
-}
-
-/// These bugs' signatures need evidence that this release did not look for.
-#[test]
-fn runs_keep_their_known_bugs_and_their_fields() {
-    for (name, bug) in [
-        ("two-snapshots", "etcd #18055"),
-        ("replace-member", "etcd PR 17078"),
-        ("older-snapshot", "older-snapshot-last"),
-    ] {
-        let dir = tempfile::tempdir().unwrap();
-        unpack_archive(&format!("4d3046af/{name}.tar.gz"), dir.path());
-        let old = read_json(&dir.path().join("verdict.json"));
-        assert_eq!([&old["major"], &old["minor"]], [1, 15]);
-        let verdict = check(dir.path(), 5);
-        assert_eq!(known_bugs(&verdict), [bug]);
-        assert_keeps_fields(&old, &verdict, "verdict");
-    }
 }
 
 #[test]
@@ -74,13 +52,6 @@ fn a_crashed_learner_does_not_excuse_a_wrong_read_from_another_member() {
 }
 
 #[test]
-fn a_stored_plan_runs_again() {
-    let dir = tempfile::tempdir().unwrap();
-    let archive = released("4d3046af/run.tar.gz");
-    reported(dir.path(), &["reproduce", archive.to_str().unwrap()], 0);
-}
-
-#[test]
 fn scenario_files_keep_their_steps() {
     for name in ["two-snapshots", "replace-member"] {
         let dir = tempfile::tempdir().unwrap();
@@ -95,12 +66,4 @@ fn scenario_files_keep_their_steps() {
     let clock = scenarios::find(released("4d3046af/lease-clock.toml").to_str().unwrap()).unwrap();
     assert!(clock.passed_over.is_empty());
     scenarios::plan(&clock, 1, &Default::default()).unwrap();
-}
-
-#[test]
-fn results_are_read_without_loss() {
-    let old = read_json(&released("4d3046af/results.json"));
-    assert_eq!([&old["major"], &old["minor"]], [1, 5]);
-    let suite: reports::suite::Suite = serde_json::from_value(old.clone()).unwrap();
-    assert_keeps_fields(&old, &json!(suite), "results");
 }

@@ -3,8 +3,6 @@
 //!
 //! | file | command |
 //! | --- | --- |
-//! | `run.tar.gz` | `run short.toml --seed 6`, with the scenario in `6a309f8/` |
-//! | `results.json` | `ci short.toml --seed 1` |
 //! | `states-defrag.tar.gz` | `run states-defrag --store etcd@3.5.5 --seed 1` |
 //! | `pause-under-leases.tar.gz` | `run --nemesis pause --workload leases --store etcd@3.7.5 --seed 1`, a cell of `explore`, with fewer choices |
 //! | `interrupted-panic.tar.gz` | a run of etcd 3.7.5 behind a script that prints a panic with log lines in it |
@@ -12,9 +10,9 @@
 use std::path::Path;
 
 use scenarios::plan::Plan;
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::{assert_keeps_fields, read_json, released, reported, unpack_archive};
+use super::{read_json, released, reported, unpack_archive};
 
 fn unpack(name: &str) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
@@ -29,27 +27,6 @@ fn check(dir: &Path, code: i32) -> Value {
 fn read_plan(dir: &Path) -> Plan {
     let text = std::fs::read_to_string(dir.join("plan.toml")).unwrap();
     Plan::from_toml("plan.toml", &text).unwrap()
-}
-
-#[test]
-fn runs_keep_their_verdicts_and_their_fields() {
-    for (name, code, bugs) in [
-        ("states-defrag", 5, &["etcd #14685"][..]),
-        ("pause-under-leases", 0, &[]),
-    ] {
-        let dir = unpack(name);
-        let old = read_json(&dir.path().join("verdict.json"));
-        let old_story = read_json(&dir.path().join("story.json"));
-        assert_eq!([&old["major"], &old["minor"]], [1, 16]);
-        let verdict = check(dir.path(), code);
-        let known = verdict["known"].as_array().into_iter().flatten();
-        let known: Vec<_> = known.map(|bug| bug["issue"].as_str().unwrap()).collect();
-        assert_eq!(known, bugs);
-        assert_keeps_fields(&old, &verdict, "verdict");
-        let story: reports::Story = serde_json::from_value(old_story.clone()).unwrap();
-        assert_keeps_fields(&old_story, &json!(story), "story");
-        reported(dir.path(), &["report", "."], 0);
-    }
 }
 
 /// This release took the log line for the panic's message, and found no site.
@@ -73,13 +50,6 @@ fn an_interrupted_panic_gets_its_message_and_its_site() {
 }
 
 #[test]
-fn a_stored_plan_runs_again() {
-    let dir = tempfile::tempdir().unwrap();
-    let archive = released("d19831fd/run.tar.gz");
-    reported(dir.path(), &["reproduce", archive.to_str().unwrap()], 0);
-}
-
-#[test]
 fn scenario_files_keep_their_steps() {
     let plan_of = |name: &str| {
         let file = released(&format!("d19831fd/{name}.toml"));
@@ -94,12 +64,4 @@ fn scenario_files_keep_their_steps() {
     for name in ["states-join", "pause-defrag"] {
         assert!(!plan_of(name).steps.is_empty(), "{name}");
     }
-}
-
-#[test]
-fn results_are_read_without_loss() {
-    let old = read_json(&released("d19831fd/results.json"));
-    assert_eq!([&old["major"], &old["minor"]], [1, 5]);
-    let suite: reports::suite::Suite = serde_json::from_value(old.clone()).unwrap();
-    assert_keeps_fields(&old, &json!(suite), "results");
 }

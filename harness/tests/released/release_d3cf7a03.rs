@@ -2,7 +2,6 @@
 //!
 //! | file | command |
 //! | --- | --- |
-//! | `run.tar.gz` | `run ../6a309f8/short.toml --seed 6` |
 //! | `comparison.tar.gz` | `ci two-puts.toml --store bin/etcd --against embedded --seed 1 --out job`, with [`FAULTY`] |
 //! | `test.tar.gz` | `test one.toml --seed 1 --out job -- sh client.sh`, with a script that exits with 3 |
 
@@ -25,15 +24,6 @@ fn download(name: &str) -> tempfile::TempDir {
     fs::copy(released(&archive), dir.path().join(SOURCES[0])).unwrap();
     unpack_archive(&archive, &dir.path().join(SOURCES[1]));
     dir
-}
-
-#[test]
-fn a_stored_run_keeps_its_fields_and_is_reproduced() {
-    let dir = download("run");
-    let dir = dir.path();
-    let new = serde_json::from_str(&reported(dir, &["check", "unpacked", "--json"], 0)).unwrap();
-    assert_keeps_fields(&read_json(&dir.join("unpacked/verdict.json")), &new, "run");
-    reported(dir, &["reproduce", "packed.tar.gz"], 0);
 }
 
 #[test]

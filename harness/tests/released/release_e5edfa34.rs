@@ -2,18 +2,16 @@
 //!
 //! | file | command |
 //! | --- | --- |
-//! | `run.tar.gz` | `run ../6a309f8/short.toml --seed 6` |
 //! | `kept.tar.gz` | `run defragments.toml --seed 1 --crash-states=20 --store etcd@3.5.5` |
 //! | `states.tar.gz` | the same with `--store etcd@3.5.16` |
 //! | `damage.tar.gz` | `run damage.toml --seed 1 --store etcd@3.5.16` |
 //! | `restore.tar.gz` | `run restore.toml --seed 1 --store etcd@3.5.16` |
-//! | `results.json` | `ci ../6a309f8/short.toml --seed 1` |
 //!
 //! `real/reproduce.rs` runs those of etcd again.
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::{assert_keeps_fields, read_json, released, reported, unpack_archive};
+use super::{assert_keeps_fields, read_json, reported, unpack_archive};
 
 fn verdicts(judgement: &Value) -> Vec<[&Value; 2]> {
     let checks = judgement["checks"].as_array().unwrap().iter();
@@ -71,19 +69,4 @@ fn damaged_files_still_explain_an_exit() {
 #[test]
 fn a_restore_still_has_two_histories() {
     assert_same_result("restore", 0, &["the restore discarded"]);
-}
-
-#[test]
-fn a_stored_run_is_reproduced() {
-    let dir = tempfile::tempdir().unwrap();
-    let archive = released("e5edfa34/run.tar.gz");
-    reported(dir.path(), &["reproduce", archive.to_str().unwrap()], 0);
-}
-
-#[test]
-fn results_are_read_without_loss() {
-    let old = read_json(&released("e5edfa34/results.json"));
-    assert_eq!([&old["major"], &old["minor"]], [1, 3]);
-    let suite: reports::suite::Suite = serde_json::from_value(old.clone()).unwrap();
-    assert_keeps_fields(&old, &json!(suite), "results");
 }

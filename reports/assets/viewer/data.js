@@ -7,11 +7,12 @@
  * @typedef {{ key: string, value: string | null, modified: number, created: number, version: number, lease: string | null }} Version
  * @typedef {{ role: typeof ROLES[number], version: Version }} Shown
  * @typedef {{ of: RowId, text: string, peer: RowId | null }} Expected
- * @typedef {{ mark: string | null, notes: string[], untimed: boolean, cites: RowId[], expected: Expected[], wrong: RowId[], placement?: Placement }} Extra
+ * @typedef {{ mark: string | null, notes: string[], untimed: boolean, cites: RowId[], expected: Expected[], wrong: RowId[], repeats?: RowId[], placement?: Placement }} Extra
+ * @typedef {{ key: string, revision: number, member: string, row: RowId, instead: string | null, wrong: boolean }} Dispute
  * @typedef {{ part: number, step: { position: number, before: string, after: string, pending: boolean } | null, end: string | null }} Placement
  * @typedef {{ client: number | null, member: string, rows: Row[] }} Lane
  * @typedef {{ members: string[], from: number, until: number, label: string, crash: number | null }} Step
- * @typedef {{ kind: "crash" | "exit" | "divergence" | "violation", member: string | null, at: number, caption: string | null }} RunEvent
+ * @typedef {{ kind: "crash" | "exit" | "divergence" | "onset" | "violation", member: string | null, at: number, caption: string | null }} RunEvent
  * @typedef {(number | [number])[]} Deltas
  */
 
@@ -46,7 +47,7 @@
 /**
  * @typedef {Columns<Pick<Row, "members" | "client" | "text" | "result" | "watch" | "tags" | "extra">> & {
  *   kinds: [Kind, number][], number: Deltas, at: Deltas, took: (number | null)[], severity: number[], revision: Deltas,
- *   shown: number[][], versions: Columns<Omit<Version, "modified">> & { modified: Deltas }, cited: RowId[] }} Table
+ *   shown: number[][], versions: Columns<Omit<Version, "modified">> & { modified: Deltas }, cited: RowId[], disputes: Dispute[] }} Table
  */
 
 /**
@@ -69,6 +70,7 @@
  * @property {Row[]} rows Sorted by time, as are `marks` and each lane.
  * @property {Row[]} marks
  * @property {Lane[]} lanes
+ * @property {Dispute[]} disputes
  */
 
 const ROLES = /** @type {const} */ (["read", "previous", "event", "written"]);
@@ -92,7 +94,8 @@ export async function load(packed) {
   run.lanes = groupLanes(run.rows);
   run.lanes.forEach(({ rows }, lane) => rows.forEach((row) => (row.lane = lane)));
   for (const row of findRows(table.cited)) row.isCited = true;
-  for (const row of allFindings().flatMap(wrongRowsOf)) row.isWrong = true;
+  for (const row of allFindings().flatMap((finding) => [...wrongRowsOf(finding), ...repeatsOf(finding)])) row.isWrong = true;
+  run.disputes = table.disputes;
 }
 
 /** @param {Deltas} deltas */
@@ -175,6 +178,18 @@ export const isWatchRequest = (row) => row.watch !== null && row.kind !== "watch
 
 /** @param {Row | null} finding */
 export const wrongRowsOf = (finding) => findRows(finding?.extra?.wrong ?? []);
+
+/**
+ * The further responses that break a finding's rule.
+ * @param {Row} finding
+ */
+export const repeatsOf = (finding) => findRows(finding.extra?.repeats ?? []);
+
+/**
+ * The keys that a row names or returns, each once.
+ * @param {Row} row
+ */
+export const keysOf = ({ tags, shown }) => [...new Set([...tags.flatMap(({ key }) => key ?? []), ...shown.map(({ version }) => version.key)])];
 
 /**
  * Whether a row has the colour that means "wrong". A sound member can log errors too.

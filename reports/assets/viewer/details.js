@@ -1,6 +1,7 @@
 // The pane that shows the selected row in full.
-import { allFindings, findRow, findRows, run, showsFailure, sortedFindings, wrongRowsOf } from "./data.js";
-import { button, byId, element, isFullWindow, wrongTag } from "./dom.js";
+import { allFindings, findRow, findRows, keysOf, repeatsOf, run, showsFailure, sortedFindings, wrongRowsOf } from "./data.js";
+import { button, byId, element, wrongTag } from "./dom.js";
+import { filteredKey, isWantedKey } from "./filter.js";
 import { orderDetails } from "./order.js";
 import { reveal, select, state, update } from "./state.js";
 import { count, countPadding, lasting, moment, sourceOf, unpadded, valueText } from "./words.js";
@@ -14,6 +15,8 @@ const TITLES = {
 };
 /** The maximum number of shortcuts to keys, and of shortcuts to leases. */
 const SHORTCUTS_MAX = 3;
+/** The number of a finding's repeats that the pane lists. The list marks all of them. */
+const REPEATS_MAX = 20;
 /** The pane is in sight if this many pixels of it are. */
 const PANE_HEIGHT_MIN = 240;
 
@@ -44,14 +47,15 @@ function headline(row) {
 /** @param {Row} row */
 function shortcuts(row) {
   const subjects = [...row.tags, ...row.shown.map(({ version }) => version)];
-  /** @param {"key" | "lease"} field */
-  const distinct = (field) => [...new Set(subjects.flatMap((subject) => subject[field] ?? []))].slice(0, SHORTCUTS_MAX);
+  const leases = [...new Set(subjects.flatMap(({ lease }) => lease ?? []))].slice(0, SHORTCUTS_MAX);
+  const filtered = filteredKey(state.filters);
+  const keys = filtered === null ? keysOf(row).filter((key) => isWantedKey(state.filters.key, key)).slice(0, SHORTCUTS_MAX) : [filtered];
   /** @type {(label: string, filters: Filters) => Node} */
   const filterBy = (label, filters) => button("", () => update({ filters, tabs: [], historyKey: null, view: [run.start, run.end] }), label);
   return element("p", "shortcuts",
     button("", () => reveal(row), "Zoom here"),
-    ...distinct("key").map((key) => (run.generic ? filterBy(`Key ${key}`, { key }) : button("", () => update({ historyKey: key }), `History of ${key}`))),
-    ...distinct("lease").map((lease) => filterBy(`Lease ${lease}`, { lease })),
+    ...keys.map((key) => (run.generic ? filterBy(`Key ${key}`, { key }) : button("", () => update({ historyKey: key }), `History of ${key}`))),
+    ...leases.map((lease) => filterBy(`Lease ${lease}`, { lease })),
     row.revision > 0 ? filterBy(`Revision ${row.revision}`, { revision: String(row.revision) }) : "",
     row.watch === null ? "" : filterBy("This watch", { watch: String(row.watch) }));
 }
@@ -67,12 +71,12 @@ function keyValue({ role, version }, differs) {
 }
 
 /**
- * A row's result and key-values, with the highlighted ones first. Watch events keep their order, which can be the fault.
+ * A row's result and key-values, with the highlighted ones first, and then those that the filter selects. Watch events keep their order, which can be the fault.
  * @type {(row: Row, isHighlighted?: (version: Version) => boolean) => Node[]}
  */
 function response(row, isHighlighted = () => false) {
   /** @param {Shown} shown */
-  const rank = ({ version }) => Number(row.kind === "watch" || !isHighlighted(version));
+  const rank = ({ version }) => (row.kind === "watch" || isHighlighted(version) ? 0 : isWantedKey(state.filters.key, version.key) ? 1 : 2);
   return [
     element("pre", "", unpadded(row.result), row.revision > 0 ? `\nrevision ${row.revision}` : ""),
     ...row.shown.toSorted((a, b) => rank(a) - rank(b)).map((shown) => keyValue(shown, isHighlighted(shown.version))),
@@ -107,6 +111,7 @@ function comparison(row, findings) {
 function findingDetails(finding) {
   const { text, result, extra } = finding;
   const [expected] = extra?.expected ?? [], wrong = expected && findRow(expected.of);
+  const repeats = repeatsOf(finding).sort((a, b) => a.at - b.at);
   return [
     element("p", showsFailure(finding) ? "odd" : "", result),
     element("p", "", text),
@@ -114,6 +119,7 @@ function findingDetails(finding) {
     element("ul", "quiet", ...(extra?.notes ?? []).map((note) => element("li", "", unpadded(note)))),
     ...titled("Evidence", findRows(extra?.cites ?? []).map(rowLink)),
     (wrong && comparison(wrong, [finding])) ?? "",
+    ...titled(`More responses that break this rule (${count(repeats.length)})`, repeats.slice(0, REPEATS_MAX).map(rowLink)),
   ];
 }
 
@@ -127,6 +133,7 @@ function recordDetails(row) {
     ...orderDetails(row),
     ...(compared ? [compared] : isRequest(row) ? titled("Response", response(row)) : response(row)),
     ...titled("Cited by", citing.map(rowLink)),
+    ...titled("Breaks the same rule as", allFindings().filter((finding) => row.isWrong && repeatsOf(finding).includes(row)).map(rowLink)),
   ];
 }
 
@@ -137,7 +144,7 @@ function recordDetails(row) {
 export function floatDetails(x) {
   const pane = byId("details");
   pane.classList.remove("floating");
-  pane.classList.toggle("floating", Boolean(state.selected) && !isFullWindow() && !isPaneInSight());
+  pane.classList.toggle("floating", Boolean(state.selected) && !state.isFull && !isPaneInSight());
   pane.classList.toggle("left", x > innerWidth / 2);
 }
 
@@ -145,7 +152,7 @@ const isPaneInSight = () => byId("listing").getBoundingClientRect().top + PANE_H
 
 /** Returns the pane to its place once that is in sight, or nothing is selected. */
 export function dockDetails() {
-  if (!state.selected || isFullWindow() || isPaneInSight()) byId("details").classList.remove("floating");
+  if (!state.selected || state.isFull || isPaneInSight()) byId("details").classList.remove("floating");
 }
 
 export function showDetails() {

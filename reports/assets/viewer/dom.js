@@ -7,8 +7,6 @@ export const byId = (id) => /** @type {HTMLElement} */ (document.getElementById(
 /** @param {string} selector */
 export const selectAll = (selector) => /** @type {HTMLElement[]} */ ([...document.querySelectorAll(selector)]);
 
-export const isFullWindow = () => byId("viewer").classList.contains("full");
-
 /**
  * @param {string} name
  * @param {string} className
@@ -35,6 +33,9 @@ export function button(className, action, ...children) {
   return node;
 }
 
+/** @param {KeyboardEvent} event */
+export const hasModifier = ({ ctrlKey, metaKey, altKey }) => ctrlKey || metaKey || altKey;
+
 /**
  * Handles keys that are pressed without Ctrl, Alt or Meta.
  * @param {HTMLElement} node
@@ -42,7 +43,7 @@ export function button(className, action, ...children) {
  */
 export function onKeys(node, actions) {
   node.addEventListener("keydown", (event) => {
-    if (event.target !== node || event.ctrlKey || event.metaKey || event.altKey || !actions[event.key]) return;
+    if (event.target !== node || hasModifier(event) || !actions[event.key]) return;
     event.preventDefault();
     actions[event.key](event);
   });

@@ -1,14 +1,13 @@
 // The panel below the figure: tabs, filters, and the list of the rows in view.
-import { isFaulty, partitionPoint, run, showsFailure } from "./data.js";
+import { isFaulty, keysOf, partitionPoint, run, showsFailure } from "./data.js";
 import { showDetails } from "./details.js";
-import { button, byId, element, onKeys, selectAll, wrongTag } from "./dom.js";
+import { button, byId, element, selectAll, wrongTag } from "./dom.js";
 import { hover } from "./figure.js";
-import { filterError, tabOf } from "./filter.js";
+import { escapePattern, filterError, filteredKey, isWantedKey, tabOf } from "./filter.js";
 import { historyListing } from "./history.js";
-import { VIEW_KEYS } from "./input.js";
 import { showListing, showSelection, startList, viewport } from "./list.js";
 import { memberColour } from "./paint.js";
-import { isFiltered, isInTabs, isInView, observers, reveal, select, state, update } from "./state.js";
+import { isFiltered, isInTabs, isInView, observers, reveal, select, showWholeRun, state, update } from "./state.js";
 import { count, moment, outcomeOf, sourceOf, unpadded } from "./words.js";
 /** @import { Row } from "./data.js" */
 /** @import { Listing } from "./list.js" */
@@ -20,14 +19,31 @@ const TABS = {
 };
 const filterInputs = /** @type {HTMLInputElement[]} */ (selectAll("#filters [name]"));
 
+/**
+ * Makes each of a row's keys in a text open its history. The details have the same links for the keyboard.
+ * @type {(text: string, row: Row) => (string | Node)[]}
+ */
+function withKeyLinks(text, row) {
+  const keys = run.generic ? [] : keysOf(row).filter((key) => key && text.includes(key)).sort((a, b) => b.length - a.length);
+  if (!keys.length) return [text];
+  return text.split(new RegExp(`(?<![^\\s([])(${keys.map(escapePattern).join("|")})(?![^\\s)\\],:;])`)).map((part, i) => {
+    if (i % 2 === 0) return part;
+    const link = element("span", "key link", part);
+    link.title = "Show this key's history on each member";
+    link.onclick = () => update({ historyKey: part });
+    return link;
+  });
+}
+
 /** @param {Row} row */
 function recordLine(row) {
+  const outcome = outcomeOf(row, (key) => isWantedKey(state.filters.key, key));
   const member = run.members.indexOf(row.members);
   const line = element("div", `line record ${row.severity} ${row.isCited ? "cited" : ""} ${showsFailure(row) ? "failure" : ""}`,
     element("span", "quiet", row.extra?.untimed ? "–" : moment(row.at)),
     element("span", member < 0 ? "" : isFaulty(row.members, row.at, row.until) ? "odd" : memberColour(member), run.members.length > 1 && row.members === run.members.join(" ") ? "all" : row.members),
     element("span", "quiet", sourceOf(row)),
-    element("span", "text", wrongTag(row), unpadded(row.text.slice(0, 2000)), " ", element("span", "quiet", outcomeOf(row))),
+    element("span", "text", wrongTag(row), ...withKeyLinks(unpadded(row.text.slice(0, 2000)), row), " ", element("span", "quiet", ...withKeyLinks(outcome, row))),
     element("span", "quiet", row.revision > 0 ? String(row.revision) : ""));
   line.onclick = () => select(row);
   line.ondblclick = () => reveal(row);
@@ -48,17 +64,19 @@ function recordListing() {
   const { view: [from, until], filters: { watch } } = state;
   const start = run.moment !== null && run.moment >= from && run.moment <= until ? run.moment : from;
   const divergent = state.tabs.includes("raft") ? rows.findIndex(({ kind, severity }) => kind === "raft" && severity === "error") : -1;
+  const key = run.generic ? null : filteredKey(state.filters);
   const error = Object.entries(state.filters).map(([name, query]) => filterError(name, query)).find(Boolean);
   return {
     head: element("div", "line record", ...["Time", "Member", "Source", "Record", "Revision"].map((name) => element("span", "", name))),
     status: error ? [element("b", "odd", error)] : [
       element("span", "", `${count(rows.length)} ${rows.length === 1 ? "row" : "rows"}`, watch ? ` of watch ${watch}` : ""),
-      outside ? button("link", VIEW_KEYS[0], `${count(outside)} more outside the zoom`) : "",
+      outside ? button("link", showWholeRun, `${count(outside)} more outside the zoom`) : "",
+      key === null ? "" : button("link", () => update({ historyKey: key }), `History of ${key}`),
     ],
     length: rows.length,
     start: divergent >= 0 ? divergent : partitionPoint(rows, ({ at }) => at < start),
     render: (line) => recordLine(rows[line]),
-    rowOf: (line) => rows[line],
+    rowsOf: (line) => [rows[line]],
     lineOf: (row) => rows.indexOf(row),
   };
 }
@@ -89,10 +107,12 @@ function refreshExplorer(changes) {
     input.ariaInvalid = String(filterError(input.name, input.value) !== "");
   }
   byId("clear").ariaDisabled = String(!isFiltered());
-  if ("selected" in changes) showDetails();
+  if ("selected" in changes || changes.filters) showDetails();
   const { historyKey } = state, isRelisted = "historyKey" in changes || (historyKey === null && changes.view);
-  if (isRelisted) showListing(historyKey === null ? recordListing() : historyListing(historyKey));
-  else showSelection();
+  if (!isRelisted) return showSelection();
+  const next = historyKey === null ? recordListing() : historyListing(historyKey);
+  // A history opens on its first disagreement, unless a link also names a row.
+  showListing(next, historyKey === null || next.start < 0 || "selected" in changes);
 }
 
 export function startExplorer() {
@@ -105,7 +125,6 @@ export function startExplorer() {
   byId("clear").onclick = () => update({ filters: {}, historyKey: null });
   byId("explorer").hidden = false;
   viewport.onpointerleave = () => hover(null);
-  onKeys(viewport, VIEW_KEYS);
   startList();
   observers.push(refreshExplorer);
 }

@@ -3,7 +3,7 @@ import { ROOM, drawAxes, layout } from "./axes.js";
 import { drawCounterexample } from "./counterexample.js";
 import { drawCurves } from "./curves.js";
 import { revisionAt, run } from "./data.js";
-import { byId, element, isFullWindow } from "./dom.js";
+import { byId, element } from "./dom.js";
 import { bandsOf, drawLanes } from "./lanes.js";
 import { drawOrder } from "./order.js";
 import { keepDrawn, painter } from "./paint.js";
@@ -28,7 +28,7 @@ export let drawn;
 /** @type {(width: number, density: number) => void} */
 function draw(width, density) {
   const panel = byId("explorer"), panelTop = panel.getBoundingClientRect().top;
-  drawn = layout(width, isFullWindow() ? innerHeight - byId("sheet").offsetTop : null);
+  drawn = layout(width, state.isFull ? innerHeight - byId("sheet").offsetTop : null);
   const paint = painter(canvas, width, drawn.height, density);
   // The figure's height depends on the view, but the panel must not move while the reader uses it.
   if (panel.contains(document.activeElement)) scrollBy(0, panel.getBoundingClientRect().top - panelTop);

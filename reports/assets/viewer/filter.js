@@ -9,7 +9,7 @@ import { sourceOf } from "./words.js";
  */
 
 /** @param {string} text */
-const escapePattern = (text) => text.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&");
+export const escapePattern = (text) => text.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&");
 
 /**
  * Log lines and Raft entries have no tags, so their text is searched.
@@ -17,12 +17,27 @@ const escapePattern = (text) => text.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&");
  */
 const untaggedText = ({ kind, text, result }) => (kind === "log" || kind === "raft" ? `${text} ${result}` : "");
 
+/**
+ * Whether a key passes the filter `key`. Every key passes an empty filter.
+ * @type {(query: string | undefined, key: string) => boolean}
+ */
+export function isWantedKey(query = "", key) {
+  const text = query.trim() || "*";
+  return text.endsWith("*") ? key.startsWith(text.slice(0, -1)) : key === text;
+}
+
+/**
+ * The one key that the filters select, if any.
+ * @param {Filters} filters
+ */
+export const filteredKey = ({ key = "" }) => (key.trim() && !key.trim().endsWith("*") ? key.trim() : null);
+
 /** @type {(query: string) => Predicate} */
 function byKey(query) {
   const isPrefix = query.endsWith("*"), wanted = isPrefix ? query.slice(0, -1) : query;
   const word = new RegExp(`(?<![\\w/.-])${escapePattern(wanted)}${isPrefix ? "" : "(?![\\w/-])"}`);
   /** @param {string} [key] */
-  const isWanted = (key) => (isPrefix ? key?.startsWith(wanted) : key === wanted);
+  const isWanted = (key) => key !== undefined && isWantedKey(query, key);
   /** @param {[string, string]} range */
   const covers = ([first, end]) => isWanted(first) || (first <= wanted && (end === "\0" || wanted < end));
   return (row) => row.tags.some(({ key, range }) => (range ? covers(range) : isWanted(key)))

@@ -1,20 +1,10 @@
-// The figure's controls: the mouse selects and zooms, touch pans, and the keyboard does all three.
+// The figure's controls: the mouse selects and zooms, and touch pans.
 import { findRow, run } from "./data.js";
 import { dockDetails, floatDetails } from "./details.js";
-import { byId, onKeys, selectAll } from "./dom.js";
+import { byId, selectAll } from "./dom.js";
 import { drawn, figure, hover, overlays, place } from "./figure.js";
 import { rowAt } from "./lanes.js";
-import { clampView, isInTabs, momentMargin, observers, pan, reveal, select, state, update, viewSpan, zoom } from "./state.js";
-
-/** The keys that work in both the figure and the list. */
-export const VIEW_KEYS = {
-  "+": () => zoom(0.5),
-  "=": () => zoom(0.5),
-  "-": () => zoom(2),
-  0: () => update({ view: [run.start, run.end] }),
-  Enter: () => state.selected && reveal(state.selected),
-  Escape: () => select(null),
-};
+import { clampView, momentMargin, observers, pan, reveal, select, state, update, zoom } from "./state.js";
 
 /** @param {MouseEvent} event */
 function pointOf(event) {
@@ -64,16 +54,6 @@ function onWheel(event) {
   event.preventDefault();
 }
 
-/**
- * Selects the next or previous row that passes the filters, even beyond the zoom.
- * @param {number} direction
- */
-function stepInTime(direction) {
-  const { selected, view } = state, rows = run.rows.filter((row) => row === selected || (row.isMatch && isInTabs(row)));
-  const next = selected ? rows[rows.indexOf(selected) + direction] : rows.find(({ at }) => at >= view[0]);
-  if (next) select(next);
-}
-
 /** @returns {Record<string, number[] | null>} */
 function presetViews() {
   const requests = run.rows.filter(({ client }) => client !== null), last = requests.at(-1);
@@ -120,9 +100,4 @@ export function startInput() {
   addEventListener("scroll", dockDetails, { passive: true });
   observers.push(dockDetails);
   figure.addEventListener("wheel", onWheel, { passive: false });
-  onKeys(figure, {
-    ...VIEW_KEYS,
-    ArrowRight: ({ shiftKey }) => (shiftKey ? pan(viewSpan() / 4) : stepInTime(1)),
-    ArrowLeft: ({ shiftKey }) => (shiftKey ? pan(-viewSpan() / 4) : stepInTime(-1)),
-  });
 }

@@ -1,5 +1,5 @@
-// Draws every client's requests and watch messages. Rows that the filters exclude are faded, and so are those
-// that neither prove the selected finding nor are in the order before it. The proof has the same colours as in the top lanes.
+// Draws every client's requests and watch messages. Rows that the filters exclude are faded, and so are those that are
+// not wrong, and neither prove the selected finding nor are in the order before it. The proof has the same colours as in the top lanes.
 import { ROOM } from "./axes.js";
 import { findRows, isWatchRequest, run, wrongRowsOf } from "./data.js";
 import { isInView, state } from "./state.js";
@@ -35,7 +35,7 @@ function layerChooser() {
   const isFocused = selected === finding && proving.size > 0, violatedPart = wrong[0]?.extra?.placement?.part ?? -1;
   return (row) => {
     if (!row.isMatch) return "faded";
-    if (finding ? wrong.includes(row) : row.isWrong) return "wrong";
+    if (row.isWrong) return "wrong";
     if (finding ? proving.has(row) : row.isCited) return "cited";
     return isFocused && row.extra?.placement?.part !== violatedPart ? "faded" : "plain";
   };
@@ -51,7 +51,7 @@ export function drawLanes(sheet, paint) {
     const layer = layers[row.lane][layerOf(row)], a = sheet.x(row.at), b = sheet.x(row.until);
     if (isWatchRequest(row)) layer.watches.push(row);
     else if (hasLabels && b - a >= LABELLED_BAR) layer.labelled.push(row);
-    else addSpan(row.severity === "normal" || row.kind === "watch" ? layer.thick : layer.thin, a, b - a > 2.5 ? b - 0.8 : b);
+    else addSpan(row.severity === "normal" || row.kind === "watch" || row.isWrong ? layer.thick : layer.thin, a, b - a > 2.5 ? b - 0.8 : b);
   }
   for (const band of bands) {
     const own = Object.values(layers[band.rows[0].lane]);

@@ -1,5 +1,5 @@
 // A scrolling list that creates elements only for its visible lines.
-import { byId, element, onKeys } from "./dom.js";
+import { byId, element } from "./dom.js";
 import { select, state } from "./state.js";
 /** @import { Row } from "./data.js" */
 
@@ -10,7 +10,7 @@ import { select, state } from "./state.js";
  * @property {number} length
  * @property {number} start The line to scroll to if none is selected.
  * @property {(line: number) => HTMLElement} render
- * @property {(line: number) => Row} rowOf The row that the keyboard selects on a line.
+ * @property {(line: number) => Row[]} rowsOf The rows that the keyboard can select on a line, from left to right.
  * @property {(row: Row) => number} lineOf −1 if the row is not listed.
  */
 
@@ -49,7 +49,8 @@ function renderLines() {
 function createLine(line) {
   const node = listing.render(line);
   node.style.setProperty("--index", String(line));
-  node.addEventListener("click", () => markLine(line));
+  // The click may have replaced the listing.
+  node.addEventListener("click", () => node.isConnected && markLine(line));
   return Object.assign(node, { id: `line-${line}`, role: "option", ariaPosInSet: line + 1, ariaSetSize: listing.length });
 }
 
@@ -64,8 +65,12 @@ const centreLine = (line) => (viewport.scrollTop = (line - (linesPerPage() >> 1)
 
 const lineOfSelection = () => (state.selected ? listing.lineOf(state.selected) : -1);
 
-/** @param {Listing} next */
-export function showListing(next) {
+/**
+ * @param {Listing} next
+ * @param {boolean} followsSelection Whether to scroll to the selected row, if it is listed.
+ */
+export function showListing(next, followsSelection) {
+  if (byId("status").contains(document.activeElement)) viewport.focus({ preventScroll: true });
   listing = next;
   rendered.clear();
   content.replaceChildren();
@@ -73,7 +78,7 @@ export function showListing(next) {
   byId("columns").replaceChildren(listing.head);
   byId("status").replaceChildren(...listing.status);
   const line = lineOfSelection();
-  centreLine(line < 0 ? listing.start : line);
+  centreLine(line >= 0 && followsSelection ? line : listing.start);
   markLine(line);
 }
 
@@ -89,21 +94,35 @@ function stepInList(lines) {
   if (!listing.length) return;
   const height = lineHeight(), from = selectedLine < 0 ? Math.ceil(viewport.scrollTop / height) - 1 : selectedLine;
   const line = Math.min(Math.max(from + lines, 0), listing.length - 1);
-  select(listing.rowOf(line));
+  select(listing.rowsOf(line)[0]);
   viewport.scrollTop = Math.min(Math.max(viewport.scrollTop, (line + 1) * height - viewport.clientHeight), line * height);
   markLine(line);
 }
+
+/**
+ * Selects the next or previous row on the selected line. Returns false if the line has only one.
+ * @param {number} direction
+ */
+export function stepInLine(direction) {
+  const line = selectedLine, rows = line < 0 ? [] : listing.rowsOf(line);
+  if (rows.length < 2) return false;
+  select(rows[Math.min(Math.max(rows.findIndex((row) => row === state.selected) + direction, 0), rows.length - 1)]);
+  markLine(line);
+  return true;
+}
+
+/** @type {Record<string, () => void>} */
+export const LIST_KEYS = {
+  ArrowDown: () => stepInList(1),
+  ArrowUp: () => stepInList(-1),
+  PageDown: () => stepInList(linesPerPage()),
+  PageUp: () => stepInList(-linesPerPage()),
+  End: () => stepInList(Infinity),
+  Home: () => stepInList(-Infinity),
+};
 
 export function startList() {
   viewport.append(content);
   viewport.onscroll = renderLines;
   new ResizeObserver(renderLines).observe(viewport);
-  onKeys(viewport, {
-    ArrowDown: () => stepInList(1),
-    ArrowUp: () => stepInList(-1),
-    PageDown: () => stepInList(linesPerPage()),
-    PageUp: () => stepInList(-linesPerPage()),
-    End: () => stepInList(Infinity),
-    Home: () => stepInList(-Infinity),
-  });
 }

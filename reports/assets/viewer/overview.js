@@ -3,8 +3,9 @@
 import { labelTimes, timeScale } from "./axes.js";
 import { drawCurves } from "./curves.js";
 import { isFaulty, run } from "./data.js";
-import { element, isFullWindow } from "./dom.js";
+import { byId, element } from "./dom.js";
 import { CROSS, memberColour, painter } from "./paint.js";
+import { state } from "./state.js";
 /** @import { RunEvent, Step } from "./data.js" */
 /** @import { Paint } from "./paint.js" */
 
@@ -13,18 +14,31 @@ import { CROSS, memberColour, painter } from "./paint.js";
 const STRIP = { numbers: 22, plot: 62, line: 18, lowLine: 13, lines: 100, text: 17, stepWidthMin: 12, labelRow: 13, labelRows: 5, letter: 7 };
 const TRIANGLE = "m1-3l5 3l-5 3zm2 2v2";
 const DIAMOND = "m0-5l5 5l-5 5l-5-5zm0 2.5l2.5 2.5l-2.5 2.5l-2.5-2.5zv4";
-const EVENT_SYMBOLS = { crash: CROSS, exit: CROSS, divergence: "m0-6v12", violation: DIAMOND };
+const EVENT_SYMBOLS = { crash: CROSS, exit: CROSS, divergence: "m0-6v12", onset: "m0-6v12", violation: DIAMOND };
 
 const numberedEvents = () => run.overview.events.filter(({ caption }) => caption);
 const restarts = () => run.away.filter(({ why, until }) => why === "down" && until >= run.start && until < run.end);
 
 /**
- * The full window has room for neither captions nor a second plot of the revisions.
+ * The timeline also plots the revisions, so the picture omits them if that lets the members' lines fit on the first screen.
  * @param {number} width
  */
-function overviewLayout(width) {
-  const isLow = isFullWindow(), top = isLow || !numberedEvents().length ? 0 : STRIP.numbers;
-  const plot = isLow || !run.curves.length ? 0 : STRIP.plot, floor = top + plot + (plot && 4);
+function fittingLayout(width) {
+  const room = "paper" in document.documentElement.dataset ? Infinity : innerHeight - byId("strip").getBoundingClientRect().top - scrollY;
+  const [high, low] = [true, false].map((hasPlot) => overviewLayout(width, hasPlot));
+  return high.height > room && low.bottom <= room ? low : high;
+}
+
+/**
+ * The full window has room for neither captions nor a second plot of the revisions.
+ * @param {number} width
+ * @param {boolean} hasPlot
+ */
+function overviewLayout(width, hasPlot) {
+  const isLow = state.isFull, top = isLow || !numberedEvents().length ? 0 : STRIP.numbers;
+  const plot = isLow || !hasPlot || !run.curves.length ? 0 : STRIP.plot, floor = top + plot + (plot && 4);
+  // The faulty members come first, as in the timeline.
+  const names = run.members.toSorted((a, b) => Number(isFaulty(b, run.start, run.end)) - Number(isFaulty(a, run.start, run.end)));
   const line = Math.min(isLow ? STRIP.lowLine : STRIP.line, STRIP.lines / run.members.length);
   const linesTop = floor + 6, bottom = linesTop + line * run.members.length;
   const scale = timeScale(width, [run.start, run.end]), labels = placeLabels(scale, isLow ? 1 : STRIP.labelRows);
@@ -33,7 +47,7 @@ function overviewLayout(width) {
     ...scale, top, plot, floor, line, bottom, labels,
     height: Math.round(bottom + STRIP.text + (rows && 4 + rows * STRIP.labelRow)),
     /** The height of a member's line. Events of the whole cluster are above the first. */
-    y: (/** @type {string | null} */ name) => linesTop + line * Math.max(run.members.indexOf(name ?? "") + 0.5, run.members.length === 1 ? 0.5 : 0),
+    y: (/** @type {string | null} */ name) => linesTop + line * Math.max(names.indexOf(name ?? "") + 0.5, run.members.length === 1 ? 0.5 : 0),
   };
 }
 
@@ -59,7 +73,7 @@ function placeLabels(scale, rowsMax) {
 
 /** @type {(canvas: HTMLCanvasElement, width: number, density: number) => Strip} */
 export function drawOverview(canvas, width, density) {
-  const strip = overviewLayout(width), paint = painter(canvas, width, strip.height, density);
+  const strip = fittingLayout(width), paint = painter(canvas, width, strip.height, density);
   for (const x of labelTimes(strip, paint, strip.height - 3)) paint.fill(paint.colour.faint, x, strip.height - STRIP.text, 1, 3);
   for (const step of run.overview.steps) {
     const [left, right] = stepEdges(strip, step);
@@ -175,6 +189,7 @@ export function overviewLegend() {
     restarts().length > 0 && ["quiet", "►", "restart"],
     run.faulty.length > 0 && ["odd", "━", "faulty"],
     kinds.has("divergence") && ["odd", "|", "divergence"],
+    kinds.has("onset") && ["odd", "|", "first wrong response or rejection"],
     kinds.has("violation") && ["odd", "◆", "violation"],
   ];
   return entries.flatMap((entry) => (entry ? [element("span", "", element("b", entry[0], entry[1]), " ", entry[2])] : []));

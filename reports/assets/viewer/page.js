@@ -5,6 +5,7 @@ import { byId, selectAll } from "./dom.js";
 import { startExplorer } from "./explorer.js";
 import { figure, startFigure } from "./figure.js";
 import { startInput } from "./input.js";
+import { startKeys } from "./keys.js";
 import { startLink } from "./link.js";
 import { startOrder } from "./order.js";
 import { startSpan } from "./span.js";
@@ -17,9 +18,11 @@ async function start() {
   // Only `gauntlet serve` renders the reports of other segments on demand.
   for (const links of selectAll("[data-served]")) links.hidden = !["localhost", "127.0.0.1", "[::1]"].includes(location.hostname);
   startOrder();
+  // The list is measured in the window's new arrangement.
+  startWindow();
   startExplorer();
   startInput();
-  startWindow();
+  startKeys();
   startCounterexample();
   startLink();
   startSpan();

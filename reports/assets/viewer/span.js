@@ -1,7 +1,6 @@
 // Marks the timeline's visible span on the picture of the whole run. Dragging moves the span, or one of its edges.
 import { run } from "./data.js";
 import { byId, element, onKeys } from "./dom.js";
-import { VIEW_KEYS } from "./input.js";
 import { describeSteps, drawOverview, overviewLegend } from "./overview.js";
 import { keepDrawn } from "./paint.js";
 import { observers, pan, state, update, viewSpan } from "./state.js";
@@ -80,7 +79,6 @@ export function startSpan() {
   observers.push(markSpan);
   listenToDrags();
   onKeys(stripNode, {
-    ...VIEW_KEYS,
     ArrowLeft: () => pan(-viewSpan() / 2),
     ArrowRight: () => pan(viewSpan() / 2),
     Home: () => pan(-run.end),

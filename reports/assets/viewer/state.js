@@ -12,10 +12,12 @@ import { applyFilters, tabOf } from "./filter.js";
  * @property {Row | null} selected
  * @property {Row | null} finding The finding that is drawn: the one that was selected last.
  * @property {string | null} historyKey The key whose history replaces the list.
+ * @property {boolean} isFull Whether the viewer fills the window.
+ * @property {boolean} hasPanel Whether the full window shows the explorer. It is for the lanes, so at first it does not.
  */
 
 /** @type {State} */
-export const state = { view: [0, 1], tabs: [], filters: {}, selected: null, finding: null, historyKey: null };
+export const state = { view: [0, 1], tabs: [], filters: {}, selected: null, finding: null, historyKey: null, isFull: false, hasPanel: false };
 
 /** @type {((changes: Partial<State>) => void)[]} */
 export const observers = [];
@@ -24,6 +26,7 @@ export const observers = [];
 export function update(changes) {
   Object.assign(state, changes);
   if (changes.selected?.kind === "finding") state.finding = changes.selected;
+  if (changes.selected && !changes.view && state.isFull) state.hasPanel = true;
   if (changes.view) state.view = clampView(changes.view);
   if (changes.filters) applyFilters(changes.filters);
   for (const observe of observers) observe(changes);
@@ -57,6 +60,8 @@ export function zoom(factor, anchor) {
   const at = anchor ?? (selected && isInView(selected) ? Math.max(selected.at, view[0]) : (view[0] + view[1]) / 2);
   update({ view: view.map((edge) => at + (edge - at) * factor) });
 }
+
+export const showWholeRun = () => update({ view: [run.start, run.end] });
 
 /** @param {number} time */
 export const pan = (time) => update({ view: state.view.map((edge) => edge + time) });

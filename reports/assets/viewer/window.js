@@ -1,47 +1,26 @@
-// The full-window mode, and the list of keys.
-import { byId, isFullWindow } from "./dom.js";
-import { observers, state } from "./state.js";
+// The full-window mode.
+import { byId, selectAll } from "./dom.js";
+import { observers, state, update } from "./state.js";
 
-function toggleFullWindow() {
-  byId("full").ariaPressed = String(byId("viewer").classList.toggle("full"));
-  if (isFullWindow()) byId("figure").focus({ preventScroll: true });
-  else byId("viewer").scrollIntoView();
-}
+export const toggleFullWindow = () => update({ isFull: !state.isFull });
+export const togglePanel = () => update({ hasPanel: !state.hasPanel });
 
-/**
- * The full window is for the lanes, so its panel is closed at first.
- * @param {boolean} [isOpen]
- */
-function togglePanel(isOpen) {
-  byId("panel").ariaPressed = String(byId("viewer").classList.toggle("with-panel", isOpen));
-}
-
-function toggleKeys() {
-  const keys = byId("keys");
-  keys.hidden = !keys.hidden;
-  byId("help").ariaExpanded = String(!keys.hidden);
-}
-
-/** @param {string} key */
-function windowAction(key) {
-  if (key === "?" || (key === "Escape" && !byId("keys").hidden)) return toggleKeys;
-  if (key === "f" || (key === "Escape" && isFullWindow() && !state.selected)) return toggleFullWindow;
-  if (key === "p" && isFullWindow()) return togglePanel;
-  return null;
+function arrangeWindow() {
+  const { isFull, hasPanel } = state, viewer = byId("viewer"), wasFull = viewer.classList.contains("full");
+  const losesFocus = isFull && (!wasFull || (!hasPanel && byId("explorer").contains(document.activeElement)));
+  const hadPanelButtonFocus = document.activeElement === byId("panel");
+  byId("full").ariaPressed = String(viewer.classList.toggle("full", isFull));
+  byId("panel").ariaPressed = String(viewer.classList.toggle("with-panel", hasPanel));
+  if (isFull !== wasFull) {
+    // The rest of the page is covered, so Tab must not reach it.
+    for (const covered of selectAll("main > :not(#viewer)")) covered.inert = isFull;
+    if (!isFull) viewer.scrollIntoView();
+  }
+  if (losesFocus || (!isFull && hadPanelButtonFocus)) byId("figure").focus({ preventScroll: true });
 }
 
 export function startWindow() {
   byId("full").onclick = toggleFullWindow;
-  byId("panel").onclick = () => togglePanel();
-  observers.push(({ selected, view }) => isFullWindow() && selected && !view && togglePanel(true));
-  byId("help").onclick = toggleKeys;
-  // Captures the key, so that Escape does one thing at a time.
-  addEventListener("keydown", (event) => {
-    const isTyping = event.target instanceof Element && event.target.matches("#filters [name]");
-    const action = windowAction(event.key);
-    if (!action || isTyping || event.ctrlKey || event.metaKey || event.altKey) return;
-    event.preventDefault();
-    event.stopPropagation();
-    action();
-  }, { capture: true });
+  byId("panel").onclick = togglePanel;
+  observers.push(arrangeWindow);
 }

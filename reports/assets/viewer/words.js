@@ -61,9 +61,10 @@ export const sourceOf = ({ client, kind }) => (client !== null ? run.prefix + cl
 /**
  * A row's result for one line, with its first key-values.
  * @param {Row} row
+ * @param {(key: string) => boolean} isWanted
  */
-export function outcomeOf({ text, result, shown }) {
-  const returned = shown.filter(({ role }) => role === "read" || role === "event");
+export function outcomeOf({ text, result, shown }, isWanted = () => true) {
+  const returned = shown.filter(({ role, version }) => (role === "read" || role === "event") && isWanted(version.key));
   if (!returned.length || text.startsWith("txn")) return unpadded(result.slice(0, 400));
   return unpadded(`${result}: ${returned.slice(0, 4).map(({ version }) => versionText(version)).join(", ")}`);
 }

@@ -30,7 +30,7 @@ pub(super) fn section(runs: &[&Entry]) -> Markup {
         section #failures data-live hidden[failed.is_empty()] aria-labelledby="failures-head" {
             h2 #failures-head { "Latest failures" }
             @for run in failed.iter().take(LINES_MAX) {
-                p { (run.sign()) " " b { (run.scenario) " on " (run.store) } " " (run.result()) }
+                p { (run.sign()) " " b { (run.place()) } " " (run.result()) }
             }
             @if failed.len() > LINES_MAX { p.small { a href="#runs" { "And " (failed.len() - LINES_MAX) " more" } } }
         }

@@ -6,6 +6,7 @@ use checker::history::{FaultRecord, ObservationRecord, Phase, ProcessEventKind, 
 use checker::run::pair_steps;
 use maud::{Markup, html};
 
+use super::navigation::links_back;
 use super::{Entry, page};
 use crate::document::url_encode;
 use crate::page::whole_run;
@@ -22,6 +23,8 @@ pub struct Going<'a> {
     pub run: &'a Entry,
     /// The run directory, as shown in commands.
     pub dir: &'a str,
+    /// The directory of the job that the run belongs to.
+    pub job: Option<&'a str>,
     /// The minimum duration of the traffic, in milliseconds.
     pub planned_ms: Option<u64>,
     /// The last records of `faults.jsonl`.
@@ -38,17 +41,13 @@ struct MemberState {
     is_down: bool,
 }
 
-pub fn going(going: &Going<'_>) -> String {
-    going_with_segments(going, &SealedSegments::default())
-}
-
-/// Like [`going()`], with the verdicts and plots of the sealed segments.
-pub fn going_with_segments(going: &Going<'_>, sealed: &SealedSegments) -> String {
+/// Renders a run that has no report, with the verdicts and plots of its sealed segments.
+pub fn going(going: &Going<'_>, sealed: &SealedSegments) -> String {
     let run = going.run;
-    let on = format!("{} on {}", run.scenario, run.store);
+    let on = run.place();
     let under_way = run.outcome.is_none();
     let body = html! {
-        p.small { a href="/" { "All runs" } }
+        (links_back(going.job))
         div #now data-live {
             h1 { (on) small { (state(going)) } }
             @if !under_way { p { "The run stopped before it was checked." } (check_command(going.dir)) }

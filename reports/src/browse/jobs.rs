@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 
 use crate::clip;
-use crate::document::url_encode;
+use crate::document::job_page;
 use crate::suite::comparison::Results;
 use crate::suite::{Suite, rows};
 
@@ -50,13 +50,7 @@ impl Job {
     }
 
     fn address(&self) -> Option<String> {
-        let names = self
-            .page_dir
-            .as_ref()?
-            .split('/')
-            .filter(|name| !name.is_empty());
-        let dir = String::from_iter(names.map(|name| url_encode(name) + "/"));
-        Some(format!("./{dir}index.html"))
+        Some(format!(".{}", job_page(self.page_dir.as_ref()?)))
     }
 }
 

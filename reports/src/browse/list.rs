@@ -22,14 +22,9 @@ const OTHERS: [(Outcome, &str); 6] = [
 ];
 const REFRESH_SECONDS: u32 = 5;
 
-/// Renders the list of runs. `runs` are sorted newest first, `place` is their directory, and `older` is set if older
-/// runs were omitted.
-pub fn list(runs: &[&Entry], hunts: &[Hunt], search: &Search, place: &str, older: bool) -> String {
-    list_with_jobs(runs, hunts, &[], search, place, older)
-}
-
-/// Like [`list()`], with the results of suites and comparisons above the runs.
-pub fn list_with_jobs(
+/// Renders the results of suites and comparisons, and below them the runs. `runs` are sorted newest first, `place` is
+/// their directory, and `older` is set if older runs were omitted.
+pub fn list(
     runs: &[&Entry],
     hunts: &[Hunt],
     jobs: &[&Job],
@@ -39,11 +34,8 @@ pub fn list_with_jobs(
 ) -> String {
     let jobs = if search.text.is_empty() { jobs } else { &[] };
     let failed_jobs = jobs.iter().filter(|job| job.has_failed).count();
-    let found: Vec<&Entry> = runs
-        .iter()
-        .copied()
-        .filter(|run| search.finds(run))
-        .collect();
+    let found = search.select(runs);
+    let picked = search.rejected_pick.as_deref();
     let from = search.page.saturating_mul(RUNS_MAX).min(found.len());
     let until = (from + RUNS_MAX).min(found.len());
     let count = |wanted: Outcome| {
@@ -83,8 +75,8 @@ pub fn list_with_jobs(
             @if !search.text.is_empty() { a href="/" { "All runs" } }
         }
         p.small {
-            "A scenario, a release, a day, a seed, a bug; " code { "violated" } ", " code { "known" } ", " code { "holds" } ", "
-            code { "inconclusive" } " or " code { "running" } "."
+            "A scenario, a release, a day, a seed, a bug, a phrase in quotes; " code { "failed" } ", " code { "new" } ", " code { "known" } ", "
+            code { "passed" } ", " code { "inconclusive" } ", " code { "running" } " or " code { "not covered" } "."
         }
         @if search.text.is_empty() { (hunts::section(hunts)) }
         section #rates data-live hidden[rates.is_none()] aria-labelledby="rates-head" {
@@ -94,13 +86,22 @@ pub fn list_with_jobs(
         section #runs data-live aria-labelledby="runs-head" {
             div.head {
                 h2 #runs-head { "Runs" }
-                @if found.len() > 1 { form #pair { button.quiet { "Show two side by side" } } }
+                @if found.len() > 1 {
+                    form #pair action="/#runs" {
+                        input type="hidden" name="q" value=(search.text);
+                        input type="hidden" name="page" value=(search.page);
+                        button.quiet name="pair" value="1" { "Show two side by side" }
+                    }
+                }
+            }
+            @if let Some(picked) = picked {
+                p.odd role="alert" { "Tick exactly two runs to compare them. You ticked " (picked.len()) "." }
             }
             @if runs.is_empty() && !jobs.is_empty() { p { "No run was kept." } }
             @else if runs.is_empty() { p { "There are no runs yet. " code { "gauntlet run steady" } " creates one." } }
             @else if found.is_empty() { p { "No run matches this search." } }
             @else {
-                table.runs { tbody { @for run in &found[from..until] { (row(run)) } } }
+                table.runs { tbody { @for run in &found[from..until] { (row(run, picked.unwrap_or_default())) } } }
             }
             @if found.len() > RUNS_MAX {
                 p.pages {
@@ -119,18 +120,18 @@ fn page_url(search: &Search, page: usize) -> String {
     format!("/?q={}&page={page}", url_encode(&search.text))
 }
 
-fn row(run: &Entry) -> Markup {
-    let on = format!("{} on {}", run.scenario, run.store);
+fn row(run: &Entry, picked: &[String]) -> Markup {
+    let on = run.place();
     html! {
         tr {
             td.pick {
                 @if let Some(dir) = &run.dir {
-                    input type="checkbox" name="run" value=(dir) form="pair" aria-label={ "Pick " (on) ", " (run.when()) };
+                    input type="checkbox" name="run" value=(dir) form="pair" checked[picked.contains(dir)] aria-label={ "Pick " (on) ", " (run.when()) };
                 }
             }
             td.when title={ "Seed " (run.seed) } { (run.when()) }
             td.of { a href={ "/?q=" (url_encode(&Search::of(&run.scenario, &run.store))) } { (on) } }
-            td.trend { (run.sign()) " " (run.result()) }
+            td.trend { (run.sign()) " " (run.result()) (run.gaps()) }
             td.took { @if run.took_ms > 0 { (crate::clock::run_length(run.took_ms.saturating_mul(1_000_000))) } }
         }
     }

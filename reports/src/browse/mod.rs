@@ -8,28 +8,38 @@ mod going;
 mod hunts;
 mod jobs;
 mod list;
+mod navigation;
 mod pair;
+mod search;
 
 use checker::verdict::{Exit, Verdict};
 use maud::{Markup, html};
 
-pub use going::{Going, going, going_with_segments};
+pub use going::{Going, going};
 pub use hunts::{Find, Hunt};
 pub use jobs::Job;
-pub use list::{list, list_with_jobs};
+pub use list::list;
+pub use navigation::with_navigation;
 pub use pair::{Side, pair};
+pub use search::Search;
 
 use crate::document::{Document, report, url_encode};
 use crate::suite::Outcome;
 use crate::test_result::TestResult;
-use crate::{Story, clock};
+use crate::{Story, clock, fit_list};
 
 const STYLE: &str = concat!(
     include_str!("../../assets/theme.css"),
     include_str!("../../assets/browse.css"),
     include_str!("../../assets/plots.css"),
 );
-const SCRIPT: &str = concat!("\"use strict\";\n", include_str!("../../assets/browse.js"));
+const SCRIPT: &str = concat!(
+    "\"use strict\";\n",
+    include_str!("../../assets/browse.js"),
+    include_str!("../../assets/pair.js"),
+);
+/// The number of characters for what a run did not cover.
+const GAPS_CHARS: usize = 160;
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Entry {
@@ -47,6 +57,8 @@ pub struct Entry {
     pub outcome: Option<Outcome>,
     /// The headline, and optionally a second line that names the guarantees.
     pub sentence: String,
+    /// See [`Story::not_covered`].
+    pub not_covered: Vec<String>,
     /// The known bugs that reproduced, such as `#14685`.
     pub bugs: Vec<String>,
     /// The run's duration, or 0 if unknown.
@@ -67,6 +79,20 @@ impl Entry {
     /// Whether this is a run of `gauntlet test` that failed, although the store did not.
     fn is_failed_test(&self) -> bool {
         self.outcome == Some(Outcome::Failed) && self.scenario == "test"
+    }
+
+    /// `defrag-crash on etcd 3.5.1`.
+    fn place(&self) -> String {
+        format!("{} on {}", self.scenario, self.store)
+    }
+
+    /// A line that says what the run did not cover, if anything.
+    fn gaps(&self) -> Markup {
+        html! {
+            @if !self.not_covered.is_empty() {
+                br; span.small title=(self.not_covered.join("; ")) { "Not covered: " (fit_list(&self.not_covered, GAPS_CHARS)) "." }
+            }
+        }
     }
 
     /// The outcome as searchable keywords.
@@ -137,9 +163,13 @@ impl Story {
     }
 }
 
-/// Renders an error page for an invalid request.
-pub fn refusal(why: &str) -> String {
-    page(why, None, &html! { h1 { (why) } })
+/// Renders an error page. `job` is the directory of the job to which the missing page belonged.
+pub fn refusal(why: &str, job: Option<&str>) -> String {
+    page(
+        why,
+        None,
+        &html! { (navigation::links_back(job)) h1 { (why) } },
+    )
 }
 
 /// Renders a page that refreshes itself every `again` seconds, if that is set.
@@ -152,71 +182,4 @@ fn page(title: &str, again: Option<u32>, body: &Markup) -> String {
         served: true,
     };
     document.around(&html! { main data-again=[again] { (body) } })
-}
-
-/// A search query, and the page of results to show.
-#[derive(Clone, Debug, Default)]
-pub struct Search {
-    /// The query as typed: keywords, and exact scenario or store names in quotes.
-    pub text: String,
-    pub page: usize,
-}
-
-impl Search {
-    /// A search for exactly this scenario on this store.
-    pub(super) fn of(scenario: &str, store: &str) -> String {
-        format!("\"{scenario}\" \"{store}\"")
-    }
-
-    pub(super) fn finds(&self, entry: &Entry) -> bool {
-        let text: [&str; 7] = [
-            &entry.scenario,
-            &entry.store,
-            &entry.seed,
-            entry.verdict(),
-            &entry.when(),
-            &entry.sentence,
-            &entry.bugs.join(" "),
-        ];
-        let text = text.join(" ").to_lowercase();
-        // Every second piece is a quoted phrase.
-        let mut pieces = self.text.split('"').enumerate();
-        pieces.all(|(place, piece)| match place % 2 {
-            0 => {
-                let piece = piece.to_lowercase();
-                piece
-                    .split_whitespace()
-                    .all(|word| contains_word(&text, word))
-            }
-            _ => entry.scenario == piece || entry.store == piece,
-        })
-    }
-}
-
-/// Whether a word in `text` starts with `word`. Numbers match in full: `3.5` matches 3.5.16, but `3.5.1` does not.
-fn contains_word(text: &str, word: &str) -> bool {
-    let digit = |char: char| char.is_ascii_digit();
-    text.match_indices(word).any(|(at, _)| {
-        let within = text[..at].ends_with(|char: char| char.is_alphanumeric() || char == '.');
-        let cut = word.ends_with(digit) && text[at + word.len()..].starts_with(digit);
-        !within && !cut
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn search_matches_word_prefixes_but_only_whole_numbers() {
-        let text = "defrag-crash etcd 3.5.16 violated 2026-12-17 10:11 m3 has lost #14685";
-        for word in [
-            "defrag", "crash", "3.5", "3.5.16", "2026-12", "#14685", "vio",
-        ] {
-            assert!(contains_word(text, word), "{word}");
-        }
-        for word in ["3.5.1", "5.16", "rash", "2026-1", "1468"] {
-            assert!(!contains_word(text, word), "{word}");
-        }
-    }
 }

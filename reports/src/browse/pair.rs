@@ -1,13 +1,14 @@
-//! Compares two runs side by side: outcomes, guarantees and settings that differ, and reports.
+//! Compares two runs side by side: their reports, and then their guarantees and the settings that differ.
 
 use std::collections::BTreeMap;
 
-use checker::verdict::{CheckReport, Guarantee, Judgement};
+use checker::verdict::{CheckReport, Guarantee, Judgement, Verdict};
 use maud::{Markup, html};
 use scenarios::plan::Plan;
 
+use super::navigation::links_back;
 use super::{Entry, page};
-use crate::document::report;
+use crate::document::{job_page, report};
 use crate::{clip, clock};
 
 const SETTINGS_MAX: usize = 40;
@@ -19,6 +20,8 @@ pub struct Side<'a> {
     pub judgement: Option<&'a Judgement>,
     /// The run's plan, if this build can read it.
     pub plan: Option<&'a Plan>,
+    /// The directory of the job that the run belongs to.
+    pub job: Option<&'a str>,
 }
 
 pub fn pair(sides: [Side<'_>; 2]) -> String {
@@ -39,10 +42,14 @@ pub fn pair(sides: [Side<'_>; 2]) -> String {
     ];
     let settings = settings(sides);
     let body = html! {
-        p.small { a href="/" { "All runs" } }
-        h1 { (title) }
-        table.pair {
-            thead { tr { th { span.sr { "Result" } } @for run in runs { th { (run.sign()) " " (run.sentence) } } } }
+        (links_back(None))
+        div.head {
+            h1.compact { (title) }
+            a #to-differences href="#differences" { "Guarantees and settings" }
+        }
+        div.reports { @for side in sides { (frame(side)) } }
+        table.pair #differences tabindex="-1" {
+            thead { tr { th { span.sr { "Result" } } @for run in runs { th { (run.sign()) " " (run.result()) (run.gaps()) } } } }
             tbody {
                 @for (name, values) in &facts { (row(name, values)) }
                 tr.group { th colspan="3" { "Guarantees" } }
@@ -56,15 +63,26 @@ pub fn pair(sides: [Side<'_>; 2]) -> String {
         @if settings.len() > SETTINGS_MAX {
             p.small { (settings.len() - SETTINGS_MAX) " more settings differ: see the plans in the reports." }
         }
-        div.reports {
-            @for run in runs {
-                @if let (true, Some(dir)) = (run.judged, &run.dir) {
-                    iframe src=(report(dir)) title={ "Report of " (run.scenario) " on " (run.store) } {}
-                } @else { p { "This run was not checked, and has no report." } }
-            }
-        }
     };
     page(&title, None, &body)
+}
+
+fn frame(side: Side<'_>) -> Markup {
+    let run = side.run;
+    let address = run.dir.as_deref().filter(|_| run.judged).map(report);
+    html! {
+        figure {
+            figcaption {
+                span { (run.sign()) " " (run.place()) }
+                @if let Some(dir) = side.job { a href=(job_page(dir)) { "Job" } }
+                @if let Some(address) = &address { a.whole href=(address) { "Open at full size" } }
+            }
+            @match &address {
+                Some(address) => iframe src=(address) title={ "Report of " (run.place()) } {},
+                None => p { "This run was not checked, and has no report." },
+            }
+        }
+    }
 }
 
 fn row(name: &str, values: &[String; 2]) -> Markup {
@@ -97,7 +115,9 @@ fn guarantee_row(guarantee: Guarantee, sides: [Side<'_>; 2]) -> Markup {
         @if verdicts != [None, None] {
             tr.same[verdicts[0] == verdicts[1]] {
                 th scope="row" { (guarantee.name()) }
-                @for check in checks { td { (clip(&describe(check))) } }
+                @for (check, verdict) in checks.into_iter().zip(verdicts) {
+                    td.odd[verdict == Some(Verdict::Violated)] { (clip(&describe(check))) }
+                }
             }
         }
     }
@@ -108,11 +128,8 @@ fn settings(sides: [Side<'_>; 2]) -> Vec<(String, [String; 2])> {
     let [Some(left), Some(right)] = sides.map(|side| side.plan) else {
         return Vec::new();
     };
-    let mut all: BTreeMap<(bool, &str), [String; 2]> = BTreeMap::new();
-    let mut note = |side: usize, name, value: String| {
-        all.entry((str::starts_with(name, "steps."), name))
-            .or_default()[side] = value;
-    };
+    let mut all: BTreeMap<&str, [String; 2]> = BTreeMap::new();
+    let mut note = |side: usize, name, value: String| all.entry(name).or_default()[side] = value;
     for (side, plan) in [left, right].into_iter().enumerate() {
         note(side, "command line", plan.typed.join(" "));
         note(side, "store", plan.store.describe());
@@ -123,12 +140,18 @@ fn settings(sides: [Side<'_>; 2]) -> Vec<(String, [String; 2])> {
             "planted bug",
             planted.map_or(String::new(), |bug| bug.issue.clone()),
         );
-        for (name, value) in &plan.drawn {
-            note(side, name, value.clone());
+        for entry in &plan.notes {
+            note(side, entry.name(), entry.text());
         }
     }
     let differ = all.into_iter().filter(|(_, [left, right])| left != right);
-    differ
-        .map(|((_, name), values)| (name.to_owned(), values))
+    let mut settings: Vec<_> = differ.collect();
+    settings.sort_by_cached_key(|&(name, _)| {
+        let parts = name.split('.').map(|part| (part.parse::<u64>().ok(), part));
+        (name.starts_with("steps."), parts.collect::<Vec<_>>())
+    });
+    let settings = settings.into_iter();
+    settings
+        .map(|(name, values)| (name.to_owned(), values))
         .collect()
 }

@@ -2,7 +2,7 @@
 //!
 //! They cannot reach another etcd: the member listens on Unix sockets in a new directory, and neither it nor etcdctl sees
 //! the user's variables. The election timeout leaves time for the Raft message before the member campaigns, and for the
-//! query before a lease expires.
+//! query before a lease expires. The archive's name is a pattern, since Prow removes its `.gz`.
 
 use checker::history::words::printable;
 use checker::history::{CrashQuery, CrashWindow};
@@ -25,7 +25,7 @@ pub fn kept_state_commands(plan: &Plan, window: &CrashWindow) -> Option<(String,
     Some(match &window.query {
         Some(query) => (script(window, query), WITH_QUERY),
         None => (
-            "mkdir crash-state && tar -xzf crash-state.tar.gz -C crash-state".into(),
+            "mkdir crash-state && tar -xf crash-state.tar* -C crash-state".into(),
             WITHOUT_QUERY,
         ),
     })
@@ -43,7 +43,7 @@ fn script(window: &CrashWindow, query: &CrashQuery) -> String {
     let right = comment("Right:", &query.right);
     format!(
         r#"(
-  dir=$(mktemp -d) && tar -xzf crash-state.tar.gz -C "$dir" && cd "$dir" || exit
+  dir=$(mktemp -d) && tar -xf crash-state.tar* -C "$dir" && cd "$dir" || exit
   program() {{ case $1 in /*) ;; */*) printf %s/ "$OLDPWD" ;; esac; printf %s "$1"; }}
   env -i PATH="$PATH" "$(program "${{ETCD:-etcd}}")" --name={name} --data-dir=data \
     --listen-client-urls=unix://client:0 --listen-peer-urls=unix://peer:0 \

@@ -209,8 +209,10 @@ mod tests {
 
     #[test]
     fn a_long_window_without_a_wrong_commit_is_described_by_its_times() {
-        let mut window = CrashWindow::default();
-        window.member = "m1".into();
+        let mut window = CrashWindow {
+            member: "m1".into(),
+            ..CrashWindow::default()
+        };
         window.problem.kind = FindingKind::WrongRecovery.name().into();
         window.bad_states = 9;
         window.last.at = 5_000_000_000;
@@ -241,10 +243,12 @@ mod tests {
             ("remove tables/0042.sst", "a removal of tables/*.sst"),
         ] {
             let mut words = call.split(' ').map(String::from);
-            let mut operation = FileOperation::default();
-            operation.verb = words.next().unwrap();
-            operation.path = words.next().unwrap();
-            operation.functions = words.collect();
+            let operation = FileOperation {
+                verb: words.next().unwrap(),
+                path: words.next().unwrap(),
+                functions: words.collect(),
+                ..FileOperation::default()
+            };
             assert_eq!(event(&operation), expected);
         }
     }

@@ -1,10 +1,11 @@
 //! Converts findings to rows, and pairs each wrong response with what was expected.
 
+use checker::harm::ClientFinding;
 use checker::history::CrashWindow;
 use checker::run::Op;
 use checker::verdict::{CheckReport, Finding, Guarantee, Verdict};
-use harm::ClientFinding;
 
+use super::repeats::Arrivals;
 use super::row::{Expected, Kind, Row, RowId, Severity, Tag};
 use super::watches::message_at;
 use crate::imported::marked_operation;
@@ -21,11 +22,13 @@ pub(super) fn rows<'a>(recorded: &Recorded<'a>, story: &'a Story) -> (Vec<Row<'a
     let mut opening = None;
     let replay = story.guarantees.replay();
     let first = first_finding(recorded, &replay);
+    let arrivals = Arrivals::new(recorded.run);
     let next_id = |rows: &[Row<'_>]| RowId(Kind::Finding, rows.len() as u64);
     for check in &recorded.report.judgement.checks {
         if matches!(check.verdict, Verdict::Violated | Verdict::Inconclusive) {
             for finding in &check.findings {
-                let mut row = store_row(next_id(&rows), recorded, check, finding, &replay);
+                let mut row =
+                    store_row(next_id(&rows), recorded, check, finding, &replay, &arrivals);
                 if first.is_some_and(|first| std::ptr::eq(first, finding)) {
                     opening = Some(row.id.1);
                     cite_proof(&mut row, recorded, story);
@@ -97,6 +100,7 @@ fn store_row<'a>(
     check: &CheckReport,
     finding: &Finding,
     replay: &DatabaseEvidence,
+    arrivals: &Arrivals<'_>,
 ) -> Row<'a> {
     let (cited, _) = recorded.cited(finding);
     let last_response = cited.iter().filter_map(|op| op.ret).max();
@@ -148,6 +152,9 @@ fn store_row<'a>(
             Some(message) => vec![message],
             None => wrong_responses(recorded, check.guarantee, finding, &blame, &cited),
         };
+        if let [wrong] = extra.wrong[..] {
+            extra.repeats = arrivals.repeats(check.guarantee, finding, &blame, wrong);
+        }
     }
     let extra = row.extra();
     extra.untimed = at.is_none();

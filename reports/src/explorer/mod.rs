@@ -4,11 +4,13 @@
 //! Each source is converted to [`Row`]s, as many as its [`Limit`] allows, and [`Table`] stores them as columns.
 //! `assets/viewer/data.js` decodes them.
 
+mod disputes;
 mod events;
 mod findings;
 mod limit;
 mod merged;
 mod operations;
+mod repeats;
 mod requests;
 mod row;
 mod table;
@@ -16,6 +18,7 @@ mod watches;
 
 use std::collections::HashSet;
 
+use checker::history::Request;
 use checker::run::Op;
 
 use crate::recorded::Recorded;
@@ -39,6 +42,7 @@ pub(crate) type Omitted = [(usize, &'static str); 4];
 
 pub(crate) struct Explorer<'a> {
     recorded: &'a Recorded<'a>,
+    story: &'a Story,
     files: &'a MemberFiles,
     findings: Vec<Row<'a>>,
     cited: HashSet<RowId>,
@@ -57,8 +61,8 @@ impl<'a> Explorer<'a> {
         files: &'a MemberFiles,
     ) -> Self {
         let (findings, opening) = findings::rows(recorded, story);
-        let proof = story.proof.iter().flat_map(|proof| &proof.requests);
-        let proof = proof.filter_map(|request| request.operation.map(RowId::request));
+        let proof = story.proofs().flat_map(|(_, proof)| &proof.requests);
+        let proof = proof.filter_map(|request| request.record(recorded.run).map(RowId::from));
         let cited = findings.iter().flat_map(Row::cites).copied();
         let violations = findings
             .iter()
@@ -75,6 +79,7 @@ impl<'a> Explorer<'a> {
         interest.sort_unstable();
         Self {
             recorded,
+            story,
             files,
             cited: cited.chain(proof).collect(),
             findings,
@@ -82,6 +87,16 @@ impl<'a> Explorer<'a> {
             moment,
             opening,
         }
+    }
+
+    /// The requests whose responses any finding marks as wrong. A watch has no single response.
+    pub(crate) fn wrong_responses(&self) -> Vec<&'a Op<'a>> {
+        let findings = self.findings.iter().filter_map(|row| row.extra.as_ref());
+        findings
+            .flat_map(|finding| finding.wrong.iter().chain(&finding.repeats))
+            .filter_map(|row| self.recorded.run.op(row.operation()?))
+            .filter(|op| !matches!(op.request, Request::Watch(_)))
+            .collect()
     }
 
     /// Builds the table, with every limit divided by `divisor`.
@@ -141,7 +156,8 @@ impl<'a> Explorer<'a> {
             (lines.len() + self.files.omitted_log_lines, "log line"),
             (events.len(), "other event"),
         ];
-        (Table::new(rows, &self.cited, chars), omitted)
+        let disputes = disputes::find(self.recorded, self.story, &rows);
+        (Table::new(rows, &self.cited, disputes, chars), omitted)
     }
 
     /// Cited records come first, and then those nearest to a time of interest.

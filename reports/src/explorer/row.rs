@@ -35,6 +35,15 @@ impl RowId {
     pub(super) fn request(number: u64) -> Self {
         Self(Kind::Request, number)
     }
+
+    /// `None` unless the row is a request.
+    pub(super) fn operation(self) -> Option<OperationId> {
+        match self.0 {
+            Kind::Request => Some(OperationId::History(self.1)),
+            Kind::Harness => Some(OperationId::Observation(self.1)),
+            _ => None,
+        }
+    }
 }
 
 impl From<OperationId> for RowId {
@@ -102,6 +111,9 @@ pub(super) struct Extra {
     pub(super) expected: Vec<Expected>,
     /// The cited responses that are known to be wrong.
     pub(super) wrong: Vec<RowId>,
+    /// Further responses that break the finding's rule.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) repeats: Vec<RowId>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) placement: Option<Placement>,
 }

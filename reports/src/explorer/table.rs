@@ -6,6 +6,7 @@ use std::collections::{HashMap, HashSet};
 use serde::Serialize;
 
 use super::VALUE_CHARS;
+use super::disputes::Dispute;
 use super::row::{Extra, Kind, Row, RowId, Tag, Version, truncate};
 use crate::figure::us;
 
@@ -30,6 +31,7 @@ pub(crate) struct Table<'a> {
     extra: Vec<Option<Box<Extra>>>,
     versions: Versions,
     cited: Vec<RowId>,
+    disputes: Vec<Dispute>,
 }
 
 /// The distinct [`Version`]s, in the order of their first use.
@@ -72,10 +74,18 @@ impl Deltas {
 }
 
 impl<'a> Table<'a> {
-    pub(super) fn new(mut rows: Vec<Row<'a>>, cited: &HashSet<RowId>, value_chars: usize) -> Self {
+    pub(super) fn new(
+        mut rows: Vec<Row<'a>>,
+        cited: &HashSet<RowId>,
+        disputes: Vec<Dispute>,
+        value_chars: usize,
+    ) -> Self {
         // Rows are large, and this sort moves each only once.
         rows.sort_by_cached_key(|row| row.id);
-        let mut table = Self::default();
+        let mut table = Self {
+            disputes,
+            ..Self::default()
+        };
         table.cited.extend(cited);
         table.cited.sort_unstable();
         let mut indexes = HashMap::with_capacity(rows.len());

@@ -11,7 +11,7 @@ pub(super) struct Message<'a> {
     pub(super) id: RowId,
     pub(super) delivery: &'a WatchDelivery,
     /// The request that created the watch.
-    op: &'a Op<'a>,
+    pub(super) op: &'a Op<'a>,
 }
 
 /// All messages, numbered watch by watch.

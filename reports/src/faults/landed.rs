@@ -62,8 +62,17 @@ impl<'s, 'a> LandedFault<'s, 'a> {
         }
     }
 
-    /// A lasting change that the store must accept, such as a new member, has taken effect only at the end of its step.
+    /// Whether the step ended before its operation did.
+    pub(crate) fn is_interrupted(&self) -> bool {
+        self.hit.is_none() && self.step.outcome != StepOutcome::Done && !self.is_crash()
+    }
+
+    /// The time that [`Self::phrases`] names. A lasting change that the store must accept, such as a removal, has taken
+    /// effect only at the end of its step. The step of an addition can end before the member has joined.
     pub(crate) fn took_effect_at(&self) -> u64 {
+        if self.is_interrupted() || self.step.kind() == Some(FaultAction::MemberAdd) {
+            return self.from;
+        }
         match (self.step.traits, self.step.ended) {
             (Some(traits), Some(ended)) if traits.is_request() && traits.switches_state() => ended,
             _ => self.from,
@@ -81,13 +90,11 @@ impl<'s, 'a> LandedFault<'s, 'a> {
         let what = match self.hit.and_then(|hit| hit.trigger.as_ref()) {
             Some(effect) => format!("{} at {at}", effect.phrase()),
             None if self.splits_cluster() => format!("was partitioned at {at}"),
-            None if self.step.outcome != StepOutcome::Done && !self.is_crash() => {
-                format!(
-                    "was interrupted in a {} that began at {at}",
-                    self.step.action
-                )
-            }
-            None => format!("{} at {at}", self.step.phrase().unwrap_or_default()),
+            None if self.is_interrupted() => self.step.describe_interruption(),
+            None => format!(
+                "{} at {at}",
+                self.step.phrase_at_start().unwrap_or_default()
+            ),
         };
         if members.is_empty() {
             return vec![format!("the cluster {what}")];

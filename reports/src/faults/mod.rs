@@ -2,6 +2,7 @@
 
 mod exposure;
 mod hits;
+mod interruptions;
 mod landed;
 
 use std::collections::BTreeSet;
@@ -11,8 +12,11 @@ use checker::history::{FaultAction, HitKind, StepOutcome};
 use checker::run::RecordedStep;
 use scenarios::plan::{Act, Action, Arm, DelayThreads, Plan};
 
+use crate::clock::moment;
+
 pub(crate) use self::exposure::exposure;
 pub(crate) use self::hits::{HitEffect, describe_place};
+pub(crate) use self::interruptions::mark_interrupted;
 pub(crate) use self::landed::{LandedFault, count_landed_since, landed};
 
 /// The action name that is recorded for a skipped fault, such as a fault on watches when clients have none open.
@@ -54,6 +58,26 @@ impl<'a> FaultSpan<'a> {
     /// What the step did, such as "was paused". `None` unless the step itself is a fault.
     pub(crate) fn phrase(&self) -> Option<&'static str> {
         self.traits?.phrase()
+    }
+
+    /// Like [`Self::phrase`], for the time at which the step began. A member joins seconds later, or never.
+    pub(crate) fn phrase_at_start(&self) -> Option<&'static str> {
+        if self.kind() == Some(FaultAction::MemberAdd) {
+            Some("began to join the cluster")
+        } else {
+            self.phrase()
+        }
+    }
+
+    /// Completes a sentence about the target of a step that was interrupted.
+    pub(crate) fn describe_interruption(&self) -> String {
+        let at = moment(self.from);
+        match self.phrase_at_start() {
+            Some(phrase) if self.kind() == Some(FaultAction::MemberAdd) => {
+                format!("{phrase} at {at}, but was interrupted")
+            }
+            _ => format!("was interrupted in a {} that began at {at}", self.action),
+        }
     }
 
     /// Whether the step acted on the cluster, rather than waiting or being skipped.
@@ -317,6 +341,35 @@ mod tests {
         ];
         let spans = spans(&records, u64::MAX);
         assert_eq!(landed(&spans)[0].phrases(), ["m2 was removed at 5.00 s"]);
+    }
+
+    #[test]
+    fn an_interrupted_step_and_a_join_are_dated_by_their_start() {
+        for (action, outcome, expected) in [
+            (
+                "member_add",
+                StepOutcome::Done,
+                "began to join the cluster at 1.00 s",
+            ),
+            (
+                "member_add",
+                StepOutcome::Interrupted,
+                "began to join the cluster at 1.00 s, but was interrupted",
+            ),
+            (
+                "member_promote",
+                StepOutcome::Interrupted,
+                "was interrupted in a member_promote that began at 1.00 s",
+            ),
+        ] {
+            let records = [
+                fault(0, 1_000_000_000, action, FaultPhase::Begin),
+                fault(0, 5_000_000_000, action, FaultPhase::End),
+            ];
+            let mut spans = spans(&records, u64::MAX);
+            spans[0].outcome = outcome;
+            assert_eq!(landed(&spans)[0].phrases(), [format!("m2 {expected}")]);
+        }
     }
 
     #[test]

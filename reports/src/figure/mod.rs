@@ -21,7 +21,7 @@ use crate::{MemberFiles, Story};
 use curves::Curve;
 use leaders::Leadership;
 pub(crate) use overview::EventKind;
-use overview::Overview;
+use overview::{Caption, Overview};
 
 /// The size that the embedded data may have. With the rest of the page, that is 5 MB.
 const PACKED_BYTES_MAX: usize = 4_600_000;
@@ -77,7 +77,7 @@ pub(crate) struct Packed {
     pub(crate) data: String,
     pub(crate) omitted: Omitted,
     /// The sentences about the overview's numbered events.
-    pub(crate) captions: Vec<(EventKind, String)>,
+    pub(crate) captions: Vec<Caption>,
 }
 
 pub(crate) fn pack(recorded: &Recorded<'_>, story: &Story, files: &MemberFiles) -> Packed {
@@ -107,7 +107,7 @@ pub(crate) fn pack(recorded: &Recorded<'_>, story: &Story, files: &MemberFiles) 
         curves: curves::of(recorded, &explorer.interest),
         leaders: leaders::of(recorded, &files.logs),
         away: away(recorded),
-        overview: Overview::of(recorded, story),
+        overview: Overview::of(recorded, story, &explorer.wrong_responses()),
         table: Table::default(),
     };
     let mut divisor = 1;

@@ -5,7 +5,8 @@
 
 use std::collections::HashSet;
 
-use checker::history::{FaultAction, ProcessEventKind};
+use checker::history::{ErrorOrigin, FaultAction, Outcome, ProcessEventKind};
+use checker::run::{Op, OperationId};
 use serde::Serialize;
 
 use super::us;
@@ -47,6 +48,16 @@ struct Event<'a> {
     at: u64,
     /// A sentence without a full stop. Crashes that landed alike share it, and its number.
     caption: Option<String>,
+    /// The request that the caption is about.
+    #[serde(skip)]
+    request: Option<OperationId>,
+}
+
+/// The sentence about a numbered event.
+pub(crate) struct Caption {
+    pub(crate) kind: EventKind,
+    pub(crate) text: String,
+    pub(crate) request: Option<OperationId>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -57,11 +68,13 @@ pub(crate) enum EventKind {
     /// An exit that the plan did not cause.
     Exit,
     Divergence,
+    /// The first wrong response or rejection, if the proof shows a later one.
+    Onset,
     Violation,
 }
 
 impl<'a> Overview<'a> {
-    pub(super) fn of(recorded: &Recorded<'a>, story: &'a Story) -> Self {
+    pub(super) fn of(recorded: &Recorded<'a>, story: &'a Story, wrong: &[&'a Op<'a>]) -> Self {
         let started = recorded.members.iter().map(|name| {
             match recorded.run.processes().find(|event| event.member == *name) {
                 Some(first) if first.event == ProcessEventKind::Started => us(first.at),
@@ -71,7 +84,13 @@ impl<'a> Overview<'a> {
         let removed = recorded.run.roster().removed;
         let mut events = exits(recorded, story);
         events.extend(divergences(recorded, story));
-        events.extend(violation(story));
+        if let Some(violation) = violation(story) {
+            if let Some(onset) = onset(&violation, wrong, &events) {
+                events.retain(|event| event.kind != EventKind::Divergence || event.at != onset.at);
+                events.push(onset);
+            }
+            events.push(violation);
+        }
         events.retain(|event| event.at >= us(recorded.start));
         events.sort_by_key(|event| event.at);
         Self {
@@ -87,12 +106,18 @@ impl<'a> Overview<'a> {
     }
 
     /// The captions, in the order of their numbers.
-    pub(super) fn captions(&self) -> Vec<(EventKind, String)> {
+    pub(super) fn captions(&self) -> Vec<Caption> {
         let mut seen = HashSet::new();
         self.events
             .iter()
-            .filter_map(|event| Some((event.kind, event.caption.clone()?)))
-            .filter(|(_, caption)| seen.insert(caption.clone()))
+            .filter_map(|event| {
+                Some(Caption {
+                    kind: event.kind,
+                    text: event.caption.clone()?,
+                    request: event.request,
+                })
+            })
+            .filter(|caption| seen.insert(caption.text.clone()))
             .collect()
     }
 }
@@ -123,7 +148,11 @@ fn steps<'a>(recorded: &Recorded<'a>, story: &Story) -> Vec<Step<'a>> {
             members: fault.members(),
             from: us(from),
             until: us(until),
-            label: fault.label(),
+            label: if fault.is_interrupted() {
+                format!("{} (interrupted)", fault.label())
+            } else {
+                fault.label()
+            },
             crash: crash.map(|crash| us(crash.at)),
         })
     };
@@ -145,6 +174,7 @@ fn exits<'a>(recorded: &Recorded<'a>, story: &'a Story) -> Vec<Event<'a>> {
             member: Some(&crash.member),
             at: us(crash.at),
             caption: caption.clone(),
+            request: None,
         }));
     }
     events.extend(recorded.unplanned_ends().take(MARKS_MAX).map(|exit| Event {
@@ -152,6 +182,7 @@ fn exits<'a>(recorded: &Recorded<'a>, story: &'a Story) -> Vec<Event<'a>> {
         member: Some(&exit.member),
         at: us(exit.at),
         caption: None,
+        request: None,
     }));
     events
 }
@@ -167,6 +198,7 @@ fn divergences<'a>(recorded: &Recorded<'a>, story: &Story) -> Vec<Event<'a>> {
                 "{member} was first seen to diverge at {}",
                 clock::moment(at)
             )),
+            request: None,
         })
     });
     events.take(DIVERGENCES_MAX).collect()
@@ -194,5 +226,50 @@ fn violation(story: &Story) -> Option<Event<'_>> {
         member: member.map(String::as_str),
         at: us(at),
         caption: Some(caption),
+        request: None,
+    })
+}
+
+/// The first wrong rejection by the violation's member or, unless its divergence has a mark, its first wrong response.
+/// `None` if the proof is not later.
+fn onset<'a>(
+    violation: &Event<'_>,
+    wrong: &[&'a Op<'a>],
+    events: &[Event<'_>],
+) -> Option<Event<'a>> {
+    let member = violation.member?;
+    let earlier = wrong
+        .iter()
+        .filter(|op| op.member == member && op.ret.is_some_and(|at| us(at) < violation.at));
+    let is_rejection = |op: &Op<'_>| {
+        matches!(
+            op.outcome,
+            Some(Outcome::Error {
+                origin: ErrorOrigin::Server,
+                ..
+            })
+        )
+    };
+    let first = earlier.min_by_key(|op| (!is_rejection(op), op.ret))?;
+    let at = first.ret?;
+    let has_diverged = events.iter().any(|event| {
+        event.kind == EventKind::Divergence && event.member == Some(member) && event.at <= us(at)
+    });
+    let caption = if is_rejection(first) {
+        format!(
+            "{member} began to reject requests wrongly at {}",
+            clock::moment(at)
+        )
+    } else if has_diverged {
+        return None;
+    } else {
+        format!("{member} first responded wrongly at {}", clock::moment(at))
+    };
+    Some(Event {
+        kind: EventKind::Onset,
+        member: Some(first.member),
+        at: us(at),
+        caption: Some(caption),
+        request: Some(first.id),
     })
 }

@@ -6,7 +6,7 @@
 
 use std::sync::atomic::Ordering;
 
-use checker::generic::{Model, Operation, Options, order_before};
+use linearizability::{Model, Operation, Options, order_before};
 use serde::Serialize;
 
 use crate::shorten;

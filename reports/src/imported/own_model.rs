@@ -6,8 +6,8 @@ use std::fmt::{self, Debug, Write as _};
 use std::io;
 use std::path::Path;
 
-use checker::generic::{self, Annotation, Model, Operation, Witness};
 use checker::verdict::{CheckReport, Exit, Finding, Guarantee, Verdict};
+use linearizability::{Annotation, Model, Operation, Witness};
 
 use super::order::Replay;
 
@@ -22,11 +22,11 @@ const SHARED_DEBUG_BYTES: usize = 64 << 20;
 /// selected operation. Operations and states appear as `Debug` prints them. A long state is cut to its first change,
 /// or to its start if the change lies beyond 64 MiB divided by the number of operations.
 ///
-/// `verdict` must be the result of [`check`](generic::check) for this model and history. For a violation, this searches
-/// for the order before it, within the default [`Options`](generic::Options).
+/// `verdict` must be the result of [`check`](linearizability::check) for this model and history. For a violation, this searches
+/// for the order before it, within the default [`Options`](linearizability::Options).
 ///
 /// ```no_run
-/// use checker::generic::{Model, Operation, Options, check};
+/// use linearizability::{Model, Operation, Options, check};
 ///
 /// /// Each operation increments a counter, and returns the new value.
 /// #[derive(Clone)]
@@ -59,7 +59,7 @@ pub fn write_history_page<M: Model>(
     path: impl AsRef<Path>,
     model: &M,
     history: &[Operation<M::Op>],
-    verdict: &generic::Verdict<M::State, M::Op>,
+    verdict: &linearizability::Verdict<M::State, M::Op>,
 ) -> io::Result<()> {
     write_page(path.as_ref(), model, history, list(history), verdict)
 }
@@ -75,7 +75,7 @@ pub fn write_annotated_history_page<M: Model>(
     model: &M,
     history: &[Operation<M::Op>],
     annotations: &[Annotation],
-    verdict: &generic::Verdict<M::State, M::Op>,
+    verdict: &linearizability::Verdict<M::State, M::Op>,
 ) -> io::Result<()> {
     if annotations.len() != history.len() {
         let message = format!(
@@ -98,12 +98,14 @@ fn write_page<M: Model>(
     model: &M,
     history: &[Operation<M::Op>],
     mut operations: Vec<super::Operation>,
-    verdict: &generic::Verdict<M::State, M::Op>,
+    verdict: &linearizability::Verdict<M::State, M::Op>,
 ) -> io::Result<()> {
     let (named, impossible) = match verdict {
-        generic::Verdict::Holds { order } => (order.clone(), None),
-        generic::Verdict::Violated { witness } => (mentioned(witness), Some(witness.operation)),
-        generic::Verdict::Inconclusive { .. } => (Vec::new(), None),
+        linearizability::Verdict::Holds { order } => (order.clone(), None),
+        linearizability::Verdict::Violated { witness } => {
+            (mentioned(witness), Some(witness.operation))
+        }
+        linearizability::Verdict::Inconclusive { .. } => (Vec::new(), None),
     };
     if let Some(index) = named.iter().find(|index| **index >= history.len()) {
         let message = format!(
@@ -127,7 +129,7 @@ fn write_page<M: Model>(
         history,
         impossible,
         describe: |state: &M::State, _: &M::Op| debug(state, state_bytes),
-        options: generic::Options::default(),
+        options: linearizability::Options::default(),
     };
     if impossible.is_some() {
         replay.search(&parts, &mut operations);
@@ -187,7 +189,7 @@ fn describe_context<State: Debug, Op>(
         lines
             .push("Each of these may take effect at any time after its call, or never:".to_owned());
     }
-    let omitted = optional.len().saturating_sub(generic::RESULTS_MAX);
+    let omitted = optional.len().saturating_sub(linearizability::RESULTS_MAX);
     if omitted > 0 {
         lines.push(format!("  ({omitted} earlier)"));
     }
@@ -244,20 +246,20 @@ enum Event {
 }
 
 fn to_page<M: Model>(
-    verdict: &generic::Verdict<M::State, M::Op>,
+    verdict: &linearizability::Verdict<M::State, M::Op>,
     operations: Vec<super::Operation>,
 ) -> super::History {
     let mut findings = Vec::new();
     let (verdict, exit, summary) = match verdict {
-        generic::Verdict::Holds { .. } => (
+        linearizability::Verdict::Holds { .. } => (
             Verdict::Holds,
             Exit::Holds,
             "the operations fit one order".to_owned(),
         ),
-        generic::Verdict::Inconclusive { why, .. } => {
+        linearizability::Verdict::Inconclusive { why, .. } => {
             (Verdict::Inconclusive, Exit::Inconclusive, why.clone())
         }
-        generic::Verdict::Violated { witness } => {
+        linearizability::Verdict::Violated { witness } => {
             let super::Operation { text, lines, .. } = &operations[witness.operation];
             let title = format!("no order of the operations explains {text} ({lines})");
             let mut finding = Finding::new(title.clone(), describe_context(witness, &operations));

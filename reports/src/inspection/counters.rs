@@ -7,7 +7,6 @@ use super::{Inspection, Member};
 
 /// The revisions that a database stores besides those of its keys.
 #[derive(Clone, Debug, Default, Serialize)]
-#[non_exhaustive]
 pub struct Counters {
     pub auth_revision: Option<u64>,
     /// The revisions of the last compaction that was started, and of the last that finished; 0 for none.

@@ -12,12 +12,8 @@ const KEYS: usize = 1_000;
 const USAGE_ROWS: usize = 15;
 
 impl Inspection {
-    /// Renders the inspection as an HTML page, without the values of keys.
-    pub fn html(&self) -> String {
-        self.html_with(View::default())
-    }
-
-    pub fn html_with(&self, view: View) -> String {
+    /// Renders the inspection as an HTML page.
+    pub fn html(&self, view: View) -> String {
         let sentence = printable(&self.sentence());
         let document = Document {
             title: &format!("{sentence} · gauntlet"),

@@ -12,15 +12,8 @@ const KEYS: usize = 3;
 const USAGE_ROWS: usize = 5;
 
 impl Inspection {
-    /// Renders the inspection as text, without the values of keys. `all_keys` lists every differing key.
-    pub fn text(&self, all_keys: bool) -> String {
-        self.text_with(View {
-            all_keys,
-            values: false,
-        })
-    }
-
-    pub fn text_with(&self, view: View) -> String {
+    /// Renders the inspection as text.
+    pub fn text(&self, view: View) -> String {
         let mut text = Text::new(WIDTH).whole();
         let mark = match self.verdict {
             Verdict::Same => "✓ ",

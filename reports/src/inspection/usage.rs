@@ -42,12 +42,7 @@ pub(super) struct Table {
 
 /// Formats a size such as `1.5 MiB`.
 pub fn bytes(count: u64) -> String {
-    let units = [("GiB", 30), ("MiB", 20), ("KiB", 10)];
-    match units.into_iter().find(|(_, shift)| count >> shift > 0) {
-        Some((unit, shift)) if count >> shift >= 100 => format!("{} {unit}", count >> shift),
-        Some((unit, shift)) => format!("{:.1} {unit}", count as f64 / f64::from(1 << shift)),
-        None => format!("{count} B"),
-    }
+    bytesize::ByteSize(count).to_string()
 }
 
 impl Usage {

@@ -5,8 +5,8 @@
 
 use std::fmt::Write as _;
 
+use checker::measure::Unit;
 use maud::{Markup, html};
-use measure::Unit;
 
 use crate::clock;
 

@@ -5,7 +5,7 @@ use checker::run::Op;
 use checker::verdict::{CheckReport, Finding, Guarantee, Verdict};
 use maud::{Markup, html};
 
-use super::mark;
+use super::{mark, viewer};
 use crate::recorded::{Recorded, asked, who};
 use crate::{Story, clip, clock};
 
@@ -142,12 +142,7 @@ fn request(recorded: &Recorded<'_>, op: &Op<'_>) -> Markup {
     let time = recorded.describe_time(op.call, u64::MAX);
     html! {
         tr {
-            td.time {
-                @match op.client {
-                    Some(_) => button type="button" data-request=(op.id.number()) title="Show it in the figure" { (time) },
-                    None => button type="button" data-harness=(op.id.number()) title="Show it in the figure" { (time) },
-                }
-            }
+            td.time { (viewer::citation(op.id, &time)) }
             td { (recorded.name_client(&who(op))) }
             td { (op.member) }
             td.words { (asked(op)) }

@@ -1,6 +1,6 @@
 //! Renders a finding or note about a client, with a timeline of the requests that prove it.
 
-use harm::{ClientFinding, Evidence};
+use checker::harm::{ClientFinding, Evidence};
 use maud::{Markup, html};
 
 use crate::test_result::NOTE_PREFIX;

@@ -1,6 +1,6 @@
 //! The first screen of the report: the headline, the picture that proves it, and the command that reproduces it.
 
-use checker::history::words::{count, printable};
+use checker::history::words::{and, count, printable, verb};
 use checker::verdict::Verdict;
 use maud::{Markup, html};
 use scenarios::plan::{Act, Action, Plan, StoreKind};
@@ -63,6 +63,9 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
             } @else if !story.about.is_empty() { p.lede { (describe(story, &story.about)) } }
             div.evidence { (evidence(recorded, story)) }
             div.rerun { (again(recorded, story)) }
+            @if story.verdict == Verdict::Holds {
+                @if let Some(line) = story.faults_line() { p.small { "Faults: " (clip(&line)) "." } }
+            }
             (steps(story))
             @if !story.stale.is_empty() {
                 p.small { "Stale anchors: " (clip(&story.stale.join("; "))) "." }
@@ -88,7 +91,7 @@ pub(super) fn steps(story: &Story) -> Markup {
         @if !story.guarantees.violated.is_empty() {
             @if let Some(line) = story.faults_line() { p.small { (story.faults_label()) " at that time: " (clip(&line)) "." } }
         }
-        @if let Some(line) = story.observed_line() { p.small { (clip(&line)) "." } }
+        @if let Some(line) = story.observed_line() { p.small { "How the cluster reacted: " (clip(&line)) "." } }
         @if let Some(line) = story.failed_step_line() { p.small { "The plan's " (clip(&line)) "." } }
     }
 }
@@ -143,10 +146,14 @@ fn describe_run(recorded: &Recorded<'_>, story: &Story) -> String {
         5 => "five".into(),
         _ => members.to_string(),
     };
+    let added = describe_added_members(recorded);
     let on = match members {
         _ if recorded.run.shares_cluster() => format!("a running cluster of {}", story.store),
-        1 => format!("one member of {}", story.store),
-        _ => format!("a test cluster of {number} members of {}", story.store),
+        1 => format!("one member of {}{added}", story.store),
+        _ => format!(
+            "a test cluster of {number} members of {}{added}",
+            story.store
+        ),
     };
     let started = recorded.run.recorded.started_unix_ns;
     let when = started.map(|at| format!(", {}", clock::utc(at)));
@@ -156,6 +163,24 @@ fn describe_run(recorded: &Recorded<'_>, story: &Story) -> String {
         when.unwrap_or_default()
     );
     printable(&text)
+}
+
+/// Names, in brackets, the members with which the cluster did not start. Empty if there are none.
+fn describe_added_members(recorded: &Recorded<'_>) -> String {
+    const NAMED_MAX: usize = 3;
+    let initial = recorded.report.plan.cluster.members;
+    let is_added = |name: &&str| {
+        let number = name
+            .strip_prefix('m')
+            .and_then(|number| number.parse().ok());
+        number > Some(initial) && recorded.known.contains_key(name)
+    };
+    let added: Vec<_> = recorded.members.iter().copied().filter(is_added).collect();
+    match added.len() {
+        0 => String::new(),
+        few @ ..=NAMED_MAX => format!(" ({} {} added)", and(added), verb(few, "was", "were")),
+        many => format!(" ({many} more were added)"),
+    }
 }
 
 fn rerun_command(recorded: &Recorded<'_>, story: &Story) -> String {

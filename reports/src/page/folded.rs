@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use checker::history::Request;
 use checker::history::StepOutcome;
 use checker::history::words::printable;
+use checker::measure::Measurements;
 use checker::run::{Class, Op};
 use maud::{Markup, html};
-use measure::Measurements;
 use scenarios::plan::Network;
 
 use crate::faults::FaultSpan;
@@ -154,7 +154,7 @@ fn settings(recorded: &Recorded<'_>, story: &Story) -> Markup {
         ("Members", members),
         ("Clients", clients),
         ("Requests", weights.collect::<Vec<_>>().join(", ")),
-        ("Seed", plan.seed.clone()),
+        ("Seed", plan.seed.to_string()),
         ("Directory", recorded.report.dir.to_owned()),
     ];
     for own in cluster.member_settings.iter().rev() {
@@ -164,10 +164,13 @@ fn settings(recorded: &Recorded<'_>, story: &Story) -> Markup {
     if !cluster.flags.is_empty() {
         rows.insert(2, ("Flags", cluster.flags.join(" ")));
     }
-    let drawn = plan.drawn.iter().cloned();
+    let notes = plan
+        .notes
+        .iter()
+        .map(|note| (note.name().to_owned(), note.text()));
     html! {
         (pairs(rows.into_iter().map(|(name, value)| (name.to_owned(), value))))
-        @if !plan.drawn.is_empty() { h3 { "Generated from the seed" } (pairs(drawn.take(ROWS_MAX))) }
+        @if !plan.notes.is_empty() { h3 { "Generated from the seed" } (pairs(notes.take(ROWS_MAX))) }
     }
 }
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use checker::measure::{Measurement, Measurements};
 use maud::{Markup, html};
-use measure::{Measurement, Measurements};
 
 use crate::clip;
 use crate::recorded::Recorded;
@@ -52,7 +52,7 @@ fn row(values: &[&Measurement], members: &[&str]) -> Markup {
     let columns = [None].into_iter().chain(members.iter().copied().map(Some));
     html! {
         tr {
-            th scope="row" title=[measure::describe(&of_cluster.name)] { (clip(&of_cluster.label())) }
+            th scope="row" title=[checker::measure::describe(&of_cluster.name)] { (clip(&of_cluster.label())) }
             @for member in columns {
                 @let found = values.iter().find(|value| value.member.as_deref() == member);
                 td.time { @if let Some(found) = found { (found.unit.format(found.value)) } }

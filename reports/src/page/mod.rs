@@ -20,9 +20,9 @@ mod viewer;
 pub(crate) mod whole_run;
 
 use checker::history::words::printable;
+use checker::measure::Measurements;
 use checker::verdict::Verdict;
 use maud::{Markup, PreEscaped, html};
-use measure::Measurements;
 
 use crate::document::Document;
 use crate::recorded::Recorded;
@@ -32,24 +32,9 @@ use crate::{MemberFiles, Report, SealedSegments, figure};
 /// No report is larger than this, whatever the run.
 pub const PAGE_BYTES_MAX: usize = 10_000_000;
 
-/// Renders `report.html` as a self-contained page of at most [`PAGE_BYTES_MAX`] bytes.
-pub fn html(report: &Report<'_>, story: &Story) -> String {
-    html_with(report, story, &MemberFiles::default())
-}
-
-/// Like [`html()`], with the members' logs and Raft entries.
-pub fn html_with(report: &Report<'_>, story: &Story, files: &MemberFiles) -> String {
-    html_with_segments(
-        report,
-        story,
-        files,
-        &measure::measure(report.run),
-        &SealedSegments::default(),
-    )
-}
-
-/// Like [`html_with`], with the measurements and the sealed segments of the whole run.
-pub fn html_with_segments(
+/// Renders `report.html` as a self-contained page of at most [`PAGE_BYTES_MAX`] bytes. `measurements` and `sealed` are
+/// those of the whole run.
+pub fn html(
     report: &Report<'_>,
     story: &Story,
     files: &MemberFiles,

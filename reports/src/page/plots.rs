@@ -1,7 +1,7 @@
 //! Plots latency and throughput over time, with faults as bands.
 
+use checker::measure::{Bucket, Latency, Timeline, Unit};
 use maud::{Markup, html};
-use measure::{Bucket, Latency, Timeline, Unit};
 use scenarios::plan::about;
 
 use super::chart::{Axis, Band, Line, plot};

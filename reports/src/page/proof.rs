@@ -4,10 +4,11 @@
 //! before the second began, which is the order that the store must respect. On a phone, the requests form a list.
 
 use checker::history::words::printable;
+use checker::run::OperationId;
 use checker::verdict::Guarantee;
 use maud::{Markup, html};
 
-use super::describe;
+use super::{describe, viewer};
 use crate::recorded::Recorded;
 use crate::story::NOT_LINEARIZABLE;
 use crate::{Proof, Request, Story};
@@ -17,7 +18,9 @@ pub(super) fn pictures(recorded: &Recorded<'_>, story: &Story) -> Markup {
     html! {
         @for (index, (guarantee, proof)) in story.proofs().enumerate() {
             @let resolution = time_resolution(proof);
-            @let picture = picture(proof, guarantee, &|request| label(recorded, request, resolution));
+            @let picture = picture(proof, guarantee, &|request| {
+                message(request, &label(recorded, request, resolution), request.record(recorded.run))
+            });
             @if index == 0 {
                 div.proof {
                     p { (verdict(guarantee, ":")) (describe(story, &proof.lead)) " " b { (describe(story, &proof.question)) } }
@@ -50,7 +53,7 @@ fn label(recorded: &Recorded<'_>, request: &Request, resolution: u64) -> String 
     }
 }
 
-fn picture(proof: &Proof, guarantee: &str, label: &dyn Fn(&Request) -> String) -> Markup {
+fn picture(proof: &Proof, guarantee: &str, message: &dyn Fn(&Request) -> Markup) -> Markup {
     let is_counterexample = guarantee == Guarantee::Linearizable.name();
     let lanes = proof.members();
     let is_wrong = |name: &str| {
@@ -72,7 +75,7 @@ fn picture(proof: &Proof, guarantee: &str, label: &dyn Fn(&Request) -> String) -
                     @for name in &lanes {
                         div {
                             @for request in column.iter().filter(|request| request.member == *name) {
-                                (message(request, &label(request)))
+                                (message(request))
                             }
                         }
                     }
@@ -128,13 +131,13 @@ fn arrow(lanes: &[&str], earlier: &Request, later: &Request) -> Markup {
 }
 
 /// Renders a request and its response, linked to its bar in the timeline.
-fn message(request: &Request, label: &str) -> Markup {
+fn message(request: &Request, label: &str, record: Option<OperationId>) -> Markup {
     html! {
         p.message.odd[request.odd] {
             small { b { (printable(&request.member)) " " } (label) } " "
             @if request.odd { em { "wrong" } " " }
-            @match request.operation {
-                Some(id) => button type="button" data-request=(id) title="Show it in the timeline" { (printable(&request.text)) },
+            @match record {
+                Some(id) => (viewer::citation(id, &printable(&request.text))),
                 None => span { (printable(&request.text)) },
             }
         }
@@ -158,7 +161,7 @@ mod tests {
                 requests: requests.into(),
                 ..Proof::default()
             };
-            let markup = picture(&proof, "", &|_| String::new()).into_string();
+            let markup = picture(&proof, "", &|_| html! {}).into_string();
             assert_eq!(markup.contains("<svg"), has_arrow, "{markup}");
         }
     }

@@ -1,6 +1,7 @@
 //! The markup and script of the timeline, and of the explorer below it.
 
 use checker::history::words::{and, verb};
+use checker::run::OperationId;
 use checker::verdict::Verdict;
 use maud::{Markup, html};
 
@@ -9,7 +10,7 @@ use crate::recorded::Recorded;
 use crate::{Story, clip, clock};
 
 /// The script's modules, each after those that it imports.
-const MODULES: [&str; 24] = [
+const MODULES: [&str; 25] = [
     include_str!("../../assets/copy.js"),
     include_str!("../../assets/viewer/data.js"),
     include_str!("../../assets/viewer/words.js"),
@@ -33,6 +34,7 @@ const MODULES: [&str; 24] = [
     include_str!("../../assets/viewer/history.js"),
     include_str!("../../assets/viewer/explorer.js"),
     include_str!("../../assets/viewer/window.js"),
+    include_str!("../../assets/viewer/keys.js"),
     include_str!("../../assets/viewer/page.js"),
 ];
 
@@ -51,7 +53,10 @@ const KEYS: [(&str, &str); 12] = [
     ("p", "Show or hide the panel in the full window"),
     ("↑ ↓", "Previous or next row of the list"),
     ("Page Up, Page Down, Home, End", "Move through the list"),
-    ("← →", "Previous or next row of the timeline"),
+    (
+        "← →",
+        "Previous or next row of the timeline, or member in a key's history",
+    ),
     ("Shift ← →", "Pan the timeline"),
     ("Enter", "Zoom to the selection"),
     ("+ −", "Zoom in or out"),
@@ -110,13 +115,32 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story, packed: &Packed) -
     }
 }
 
+/// A button that shows a request in the timeline and the explorer.
+pub(super) fn citation(id: OperationId, text: &str) -> Markup {
+    let (request, harness) = match id {
+        OperationId::History(number) => (Some(number), None),
+        OperationId::Observation(number) => (None, Some(number)),
+    };
+    html! {
+        button type="button" data-request=[request] data-harness=[harness] title="Show it in the timeline" { (text) }
+    }
+}
+
 /// The captions of the picture of the whole run, and the place for it.
 fn overview(packed: &Packed) -> Markup {
     html! {
         div #overview {
             @if !packed.captions.is_empty() {
                 ol {
-                    @for (kind, caption) in &packed.captions { li.odd[*kind != EventKind::Crash] { (clip(caption)) "." } }
+                    @for caption in &packed.captions {
+                        @let text = clip(&caption.text) + ".";
+                        li.odd[caption.kind != EventKind::Crash] {
+                            @match caption.request {
+                                Some(id) => (citation(id, &text)),
+                                None => (text),
+                            }
+                        }
+                    }
                 }
             }
             div #strip tabindex="0" role="slider" aria-label="Part of the run that the timeline shows" aria-valuenow="0" hidden {}
@@ -128,7 +152,7 @@ fn overview(packed: &Packed) -> Markup {
 fn explorer() -> Markup {
     html! {
         div #explorer hidden {
-            div #tabs .scroll role="group" aria-label="Kinds of rows" {}
+            div #tabs role="group" aria-label="Kinds of rows" {}
             div #filters role="search" {
                 @for (name, hint) in FILTERS {
                     input type="search" name=(name) placeholder=(hint) aria-label={ "Filter by " (name) }

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use checker::history::words::count;
+use checker::measure::{Bucket, Latency, MemberUsage, SegmentSummary, Timeline, Unit};
 use checker::verdict::Verdict;
 use maud::{Markup, html};
-use measure::{Bucket, Latency, MemberUsage, SegmentSummary, Timeline, Unit};
 
 use super::chart::{Axis, Band, Line, plot};
 use super::plots::{BUCKETS_MAX, traffic_plots};

@@ -109,7 +109,7 @@ impl Blame {
     }
 
     /// When a member got the first recorded defect that it has at this time.
-    pub(super) fn damaged_since(&self, member: &str, at: u64) -> Option<u64> {
+    pub(crate) fn damaged_since(&self, member: &str, at: u64) -> Option<u64> {
         self.defects
             .iter()
             .find(|defect| defect.member == member && defect.is_damaged_at(at))

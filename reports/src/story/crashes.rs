@@ -29,7 +29,6 @@ pub(crate) const SENTENCES_MAX: usize = 6;
 
 /// A crash that the plan caused. Times are in nanoseconds since the start of the run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Crash {
     pub member: String,
     /// When the process's exit was recorded.
@@ -52,7 +51,6 @@ pub struct Crash {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Role {
     Leader,
     Follower,
@@ -63,7 +61,6 @@ pub enum Role {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Transfer {
     Sending,
     Receiving,
@@ -71,7 +68,6 @@ pub enum Transfer {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum CrashKind {
     Kill,
     PowerLoss,
@@ -81,7 +77,6 @@ pub enum CrashKind {
 
 /// An operation, and where in it a crash fell.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Landing {
     pub operation: Operation,
     /// The member that was being added, or else the member that had the request.
@@ -97,7 +92,6 @@ pub struct Landing {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Operation {
     Defragment,
     MemberAdd,
@@ -293,9 +287,14 @@ impl<'r, 'a> Locator<'r, 'a> {
         // A leader that is held or cut off does not know of its successor.
         let is_replaced = statuses()
             .any(|(_, other)| other.leader != 0 && other.header.raft_term > own.header.raft_term);
+        let mut ops = self.recorded.run.ops.iter();
+        let has_later_term =
+            ops.any(|op| op.latest() <= *life.end() && op.term() > Some(own.header.raft_term));
         match (own.learner, own.leader == own.header.member_id) {
             (true, _) => Some(Role::Learner),
             (false, true) if is_replaced => Some(Role::DeposedLeader),
+            // The member may have won or lost an election since its last status.
+            (false, _) if has_later_term => None,
             (false, true) => Some(Role::Leader),
             (false, false) => Some(Role::Follower),
         }
@@ -463,8 +462,7 @@ impl Crash {
 
 impl Story {
     /// A sentence for each group of crashes that landed alike, without a full stop.
-    #[doc(hidden)]
-    pub fn crash_lines(&self) -> Vec<String> {
+    pub(crate) fn crash_lines(&self) -> Vec<String> {
         self.crash_lines_up_to(SENTENCES_MAX)
     }
 

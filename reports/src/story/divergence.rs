@@ -13,7 +13,7 @@ use std::ops::RangeBounds as _;
 
 use checker::history::words::count;
 use checker::history::{self, Asked, Bytes, KeyValue, Purpose, Response, TxnOp};
-use checker::run::{Class, Op};
+use checker::run::{Class, Op, OperationId};
 use checker::verdict::Finding;
 
 use super::blame::involved_members;
@@ -23,7 +23,6 @@ use super::violation::removed_member;
 use crate::recorded::Recorded;
 
 /// What the harness found by comparing the members' databases with a replay of the WAL.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct DatabaseEvidence {
     /// The members that differ from the replay.
@@ -32,7 +31,6 @@ pub struct DatabaseEvidence {
     pub write: Option<(String, WrongWrite)>,
 }
 
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub enum WrongWrite {
     /// The value that `key` got at `revision` is stored again at the revision `again`.
@@ -116,7 +114,7 @@ fn in_removed_database(
 }
 
 /// The writes of a run, by key.
-struct KeyHistory<'a> {
+pub(crate) struct KeyHistory<'a> {
     ops: &'a [Op<'a>],
     odd: &'a [String],
     /// The request that has a put of this key and value. `None` if there are several.
@@ -128,7 +126,7 @@ struct KeyHistory<'a> {
 }
 
 impl<'a> KeyHistory<'a> {
-    fn new(ops: &'a [Op<'a>], odd: &'a [String]) -> Self {
+    pub(crate) fn new(ops: &'a [Op<'a>], odd: &'a [String]) -> Self {
         let mut writers = HashMap::new();
         let mut acknowledged: HashMap<_, Vec<_>> = HashMap::new();
         let mut touches: HashMap<_, Vec<_>> = HashMap::new();
@@ -165,10 +163,12 @@ impl<'a> KeyHistory<'a> {
 
     /// The acknowledged request that wrote this value.
     fn writer(&self, kv: &'a KeyValue) -> Option<&'a Op<'a>> {
-        let op = (*self.writers.get(&(&kv.key, &kv.value))?)?;
-        changes(op)
-            .contains(&(&kv.key, Some(&kv.value)))
-            .then_some(op)
+        self.writer_of(&kv.key, &kv.value)
+    }
+
+    fn writer_of(&self, key: &'a Bytes, value: &'a Bytes) -> Option<&'a Op<'a>> {
+        let op = (*self.writers.get(&(key, value))?)?;
+        changes(op).contains(&(key, Some(value))).then_some(op)
     }
 
     /// Every key-value that a read returned, with that read.
@@ -194,11 +194,21 @@ impl<'a> KeyHistory<'a> {
 
     /// The write of this value, if it was acknowledged with another revision than the read reports for it.
     fn renumbered_write(&self, read: &Op<'a>, kv: &'a KeyValue) -> Option<&'a Op<'a>> {
-        let write = self.writer(kv)?;
-        let mut touches = self.touches.get(&kv.key).into_iter().flatten();
-        let is_between =
-            |touch: &&Op<'_>| touch.latest() >= write.call && touch.call <= read.latest();
-        (write.revision()? != kv.mod_revision && !touches.any(is_between)).then_some(write)
+        let write = self.sole_write(&kv.key, &kv.value, read.latest())?;
+        (write.revision()? != kv.mod_revision).then_some(write)
+    }
+
+    /// The acknowledged write of this value, unless another request can have given it a revision by `seen_at`.
+    pub(crate) fn sole_write(
+        &self,
+        key: &'a Bytes,
+        value: &'a Bytes,
+        seen_at: u64,
+    ) -> Option<&'a Op<'a>> {
+        let write = self.writer_of(key, value)?;
+        let mut touches = self.touches.get(key).into_iter().flatten();
+        let is_between = |touch: &&Op<'_>| touch.latest() >= write.call && touch.call <= seen_at;
+        (!touches.any(is_between)).then_some(write)
     }
 
     fn repeats_write(&self, read: &Op<'a>, kv: &'a KeyValue) -> Option<Proof> {
@@ -488,13 +498,17 @@ fn numbered_read(read: &Op<'_>, kv: &KeyValue) -> Request {
 }
 
 /// A member's keys at the end of the run.
-struct FinalContent<'a> {
+pub(crate) struct FinalContent<'a> {
     asked: &'a Asked,
-    keys: BTreeMap<&'a Bytes, &'a KeyValue>,
+    pub(crate) keys: BTreeMap<&'a Bytes, &'a KeyValue>,
 }
 
 impl<'a> FinalContent<'a> {
-    fn get(&self, key: &Bytes) -> Option<&'a KeyValue> {
+    pub(crate) fn id(&self) -> OperationId {
+        OperationId::Observation(self.asked.id)
+    }
+
+    pub(crate) fn get(&self, key: &Bytes) -> Option<&'a KeyValue> {
         self.keys.get(key).copied()
     }
 
@@ -506,7 +520,7 @@ impl<'a> FinalContent<'a> {
     }
 }
 
-fn final_reads<'a>(recorded: &Recorded<'a>) -> Vec<FinalContent<'a>> {
+pub(crate) fn final_reads<'a>(recorded: &Recorded<'a>) -> Vec<FinalContent<'a>> {
     let mut reads: BTreeMap<&str, FinalContent<'_>> = BTreeMap::new();
     for asked in recorded.run.asked_for(Purpose::ConvergenceContent) {
         if let Some(Response::Range(content)) = asked.outcome.response() {

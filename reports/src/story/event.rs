@@ -225,7 +225,7 @@ fn effect(span: &FaultSpan<'_>) -> Option<&'static str> {
         || traits.process == ProcessChange::Starts
         || traits.touches(Touches::Database);
     if affects_member {
-        traits.phrase()
+        span.phrase_at_start()
     } else {
         None
     }
@@ -244,11 +244,17 @@ fn describe_step(
     spans: &[&FaultSpan<'_>],
     since: u64,
 ) -> String {
-    let mut text = format!(
-        "{} at {}",
-        effect_at_start(step.action, effect),
-        moment(step.from)
-    );
+    let at = moment(step.from);
+    let mut text = match step.outcome {
+        StepOutcome::Interrupted => step.describe_interruption(),
+        outcome if outcome.is_failure() => {
+            format!(
+                "was the target of a {} that began at {at} and failed",
+                step.action
+            )
+        }
+        _ => format!("{effect} at {at}"),
+    };
     let is_cut = |span: &FaultSpan<'_>| span.kind() == Some(FaultAction::Cut);
     if !is_cut(step)
         && spans
@@ -278,7 +284,7 @@ fn describe_exit(
     // An armed fault kills without a step of its own.
     let cause = spans
         .iter()
-        .rfind(|span| effect(span).is_some())
+        .rfind(|span| span.from <= exit.at && effect(span).is_some())
         .filter(|span| span.until >= exit.at)
         .filter(|span| {
             !matches!(
@@ -301,6 +307,13 @@ fn describe_exit(
         )
     });
     let mut text = format!("{how} at {}", moment(exit.at));
+    let addition = spans.iter().find(|span| {
+        span.kind() == Some(FaultAction::MemberAdd) && has_interrupted(&exit.member, exit.at, span)
+    });
+    if let Some((step, phrase)) = addition.and_then(|step| Some((step, step.phrase_at_start()?))) {
+        let conjunction = if restart.is_some() { "," } else { " and" };
+        text = format!("{phrase} at {}{conjunction} {text}", moment(step.from));
+    }
     let crash = Locator::new(recorded).locate(exit);
     let landing = crash
         .filter(|crash| crash.landing.is_some())
@@ -345,13 +358,10 @@ fn circumstance(spans: &[&FaultSpan<'_>], at: u64) -> Option<String> {
     }
 }
 
-/// Words a step's effect for the time at which the step began. A member joins seconds later.
-pub(super) fn effect_at_start<'a>(action: &str, effect: &'a str) -> &'a str {
-    if action == "member_add" {
-        "began to join the cluster"
-    } else {
-        effect
-    }
+/// Whether a member's exit at this time is what kept a step from finishing.
+pub(super) fn has_interrupted(member: &String, at: u64, step: &FaultSpan<'_>) -> bool {
+    let period = step.from..=step.until.saturating_add(JUST_AFTER_NS);
+    step.outcome != StepOutcome::Done && step.targets.contains(member) && period.contains(&at)
 }
 
 /// Describes a process exit that a fault caused, but that is not a nemesis step itself: "panicked at a failpoint".

@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 use super::Story;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct FailedStep {
     /// The step's position in the plan, from 1.
     pub number: usize,
@@ -31,8 +30,7 @@ pub(super) fn of(steps: &[RecordedStep<'_>]) -> Vec<FailedStep> {
 
 impl Story {
     /// Describes the first failed step, and counts the others. `None` if that would only repeat the headline.
-    #[doc(hidden)]
-    pub fn failed_step_line(&self) -> Option<String> {
+    pub(crate) fn failed_step_line(&self) -> Option<String> {
         let (first, later) = self.guarantees.failed_steps.split_first()?;
         let step = format!("step {} ({})", first.number, first.action);
         if self.sentence.contains(&step) {

@@ -10,7 +10,7 @@ use checker::history::{
     CrashStates, Effect, EffectKind, FaultAction, NoExit, ObservationRecord, Uncompared,
 };
 use checker::verdict::{Cases, Guarantee, Judgement, Verdict};
-use scenarios::plan::{Action, Plan};
+use scenarios::plan::{Action, Omission, Plan};
 
 use crate::Report;
 
@@ -29,18 +29,22 @@ pub(super) fn of_plan(plan: &Plan, judgement: &Judgement) -> Vec<String> {
             gaps.push(format!("watches ({})", check.summary));
         }
     }
-    gaps.extend(plan.left_out().into_iter().map(str::to_owned));
-    for denial in plan.denied() {
+    gaps.extend(
+        plan.omissions(Omission::Part)
+            .into_iter()
+            .map(str::to_owned),
+    );
+    for denial in plan.omissions(Omission::Denied) {
         gaps.push(format!("{DENIED}{denial})"));
     }
     gaps.extend(crate::not_checked(judgement));
     if has_unjudged_expiry(plan, judgement) {
         gaps.push("the expiry of leases (none was seen to expire)".into());
     }
-    for avoided in plan.avoided() {
+    for avoided in plan.omissions(Omission::Trigger) {
         gaps.push(avoided.replacen(" (", " (avoided because of ", 1));
     }
-    for flag in plan.omitted_flags() {
+    for flag in plan.omissions(Omission::Flag) {
         gaps.push(format!("the flag {flag}"));
     }
     gaps
@@ -119,7 +123,8 @@ fn of_watch_options(report: &Report<'_>) -> Vec<String> {
     if !holds || report.plan.traffic.watchers.is_empty() || report.run.carryover().is_some() {
         return Vec::new();
     }
-    let (mut has_filter, mut has_prev_kv) = (false, false);
+    let mut has_filter = false;
+    let mut has_prev_kv = false;
     for watch in &report.run.watches {
         if watch
             .messages

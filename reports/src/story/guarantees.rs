@@ -16,7 +16,6 @@ pub(crate) const NOT_LINEARIZABLE: &str = "The history is not linearizable.";
 /// The guarantees that a run's verdict is about, and the conditions under which they were tested.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Guarantees {
     /// The names of the violated guarantees.
     pub violated: Vec<String>,
@@ -79,7 +78,6 @@ pub struct Guarantees {
 
 /// The fault after which a member went wrong.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Trigger {
     pub member: String,
     /// In nanoseconds since the start of the run.
@@ -88,7 +86,6 @@ pub struct Trigger {
 
 impl Guarantees {
     /// Everything that needs no records.
-    #[doc(hidden)]
     pub fn of(judgement: &Judgement) -> Self {
         let lost_writes = violations(judgement, Guarantee::Durable)
             .filter(|finding| finding.finding_kind() == Some(FindingKind::Lost))
@@ -146,7 +143,6 @@ impl Guarantees {
     }
 
     /// For results that have only the names.
-    #[doc(hidden)]
     pub fn of_names(violated: &[String]) -> Self {
         Self {
             violated: violated.to_vec(),

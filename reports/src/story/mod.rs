@@ -1,7 +1,7 @@
 //! The summary that starts every report: in the terminal, the page, the CI summary and the index.
 //!
 //! [`Story::of`] builds it from a [`Report`]. A run saves it as `story.json` and returns it in the harness's
-//! `RunSummary`. The text is unescaped and can contain a store's keys, values and errors, so every renderer must
+//! `Outcome`. The text is unescaped and can contain a store's keys, values and errors, so every renderer must
 //! escape it. Show the fields in this order:
 //!
 //! 1. [`sentence`](Story::sentence), the headline: what is wrong, and on which member.
@@ -24,7 +24,6 @@ mod divergence;
 mod event;
 mod failed_steps;
 pub(crate) mod faulty;
-#[doc(hidden)]
 pub mod focus;
 mod gaps;
 mod guarantees;
@@ -52,6 +51,7 @@ pub use context::{Context, ContextEvent, Relevance};
 pub use crashes::{Crash, CrashKind, Landing, Operation, Role, Transfer};
 pub(crate) use crashes::{Locator, SENTENCES_MAX as CRASH_SENTENCES_MAX};
 pub use divergence::{DatabaseEvidence, WrongWrite};
+pub(crate) use divergence::{KeyHistory, final_reads};
 pub use failed_steps::FailedStep;
 pub(crate) use gaps::{DENIED, UNREACHED_FAILPOINTS};
 pub(crate) use guarantees::NOT_LINEARIZABLE;
@@ -60,7 +60,6 @@ pub(crate) use proof::wrong_response;
 pub use proof::{Proof, Request};
 pub use raft::{RaftState, RaftStates};
 pub(crate) use violation::first_finding;
-pub use violation::is_divergence;
 
 use self::violation::Violation;
 use crate::recorded::Recorded;
@@ -162,7 +161,6 @@ impl Story {
     }
 
     /// Like [`Story::of`] and [`Story::add_context`], but the members' files also contribute to the blame and the proof.
-    #[doc(hidden)]
     pub fn with_files(
         report: &Report<'_>,
         files: &MemberFiles,

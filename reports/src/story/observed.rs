@@ -119,6 +119,10 @@ fn catching_up(recorded: &Recorded<'_>) -> Vec<String> {
         .filter(|start| {
             with_effect(EffectKind::LogsSnapshots).any(|effect| effect.member == start.member)
         })
+        // A forced member has no leader to catch up with.
+        .filter(|start| {
+            with_effect(EffectKind::ForcedNewCluster).all(|effect| effect.member != start.member)
+        })
         .map(|start| &start.member)
         .collect();
     if !from_log.is_empty() && recorded.members.len() > 1 {

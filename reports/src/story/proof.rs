@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use checker::history::words::{and, compaction, count, printable, range};
 use checker::history::{self, Asked, Bytes, Purpose, Response, TxnOp};
-use checker::run::Op;
+use checker::run::{Op, OperationId, Run};
 use checker::verdict::{Finding, FindingKind, Guarantee, Kind};
 use serde::{Deserialize, Serialize};
 
@@ -49,6 +49,19 @@ pub struct Request {
 impl Request {
     pub(super) fn wrong(self) -> Self {
         Self { odd: true, ..self }
+    }
+
+    /// The record of the request. `None` for evidence that is not a request, such as a row of a database.
+    pub(crate) fn record(&self, run: &Run<'_>) -> Option<OperationId> {
+        let is_same = |op: &&Op<'_>| {
+            op.client.is_none()
+                && op.member == self.member
+                && (op.call, op.ret) == (self.from, self.until)
+        };
+        match self.operation {
+            Some(id) => Some(OperationId::History(id)),
+            None => run.ops.iter().find(is_same).map(|op| op.id),
+        }
     }
 }
 
@@ -394,12 +407,18 @@ pub(crate) fn wrong_response(
     let kind = finding.kind.as_ref()?;
     let is_faulty =
         |op: &&Op<'_>| blame.covers(op.member, response_time(finding, op).unwrap_or(op.call));
+    let is_wrong_rejection =
+        |op: &&Op<'_>| is_faulty(op) && op.response().is_none() && op.request.writes();
     match guarantee {
         G::Watch if !blame.has_defects() => first_watch(ops),
         // A member's earlier response may be from before it became faulty.
         G::Linearizable | G::Watch if blame.is_known() => (0..ops.len())
             .filter(|index| is_faulty(&ops[*index]))
             .max_by_key(|index| response_time(finding, ops[*index])),
+        // Another faulty member is right to have the write.
+        G::RefusedHasNoEffect if ops.iter().any(is_wrong_rejection) => {
+            ops.iter().position(is_wrong_rejection)
+        }
         _ if blame.is_known() => ops.iter().rposition(is_faulty),
         G::Linearizable => match kind.finding_kind()? {
             FindingKind::DuplicateRevision

@@ -3,7 +3,6 @@
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RaftStates {
     pub members: Vec<RaftState>,
     /// Says which quorum is missing, or that none is.
@@ -12,7 +11,6 @@ pub struct RaftStates {
 
 /// One member's state according to its files.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RaftState {
     pub member: String,
     pub is_running: bool,

@@ -1,11 +1,9 @@
 //! Names the faults that were active when a violation began, or had just ended.
 
-use checker::history::StepOutcome;
 use checker::history::words::{and, printable};
 
 use super::Trigger;
-use super::crashes::JUST_AFTER_NS;
-use super::event::RECENT_NS;
+use super::event::{RECENT_NS, has_interrupted};
 use super::violation::Violation;
 use crate::clock::moment;
 use crate::faults::{LandedFault, landed};
@@ -56,9 +54,7 @@ pub(super) fn describe(
 
 /// Whether the trigger is this fault, or the crash that interrupted it.
 fn tells(trigger: &Trigger, fault: &LandedFault<'_, '_>) -> bool {
-    let is_interrupted =
-        fault.step.outcome != StepOutcome::Done && fault.members().contains(&trigger.member);
-    trigger.at == fault.from || is_interrupted && trigger.at.abs_diff(fault.until) <= JUST_AFTER_NS
+    trigger.at == fault.from || has_interrupted(&trigger.member, trigger.at, fault.step)
 }
 
 fn describe_one(fault: &LandedFault<'_, '_>, onset: u64) -> String {
@@ -71,7 +67,7 @@ fn describe_one(fault: &LandedFault<'_, '_>, onset: u64) -> String {
     let phrases = fault.phrases().join("; ");
     if fault.until >= onset {
         format!("{phrases} (still active)")
-    } else if moment(fault.until) == moment(fault.took_effect_at()) {
+    } else if fault.is_interrupted() || moment(fault.until) == moment(fault.took_effect_at()) {
         phrases
     } else {
         format!("{phrases} (until {})", moment(fault.until))

@@ -285,7 +285,10 @@ pub(super) fn first_sign(
     }
     let is_divergence = is_divergence(leading.guarantee);
     let checks = recorded.report.judgement.checks.iter().filter(|check| {
-        check.guarantee == leading.guarantee || is_divergence && shows_divergence(check.guarantee)
+        check.guarantee == leading.guarantee
+            || is_divergence && shows_divergence(check.guarantee)
+            // The probes of `auth-consistent` come last, long after a client was first rejected.
+            || leading.guarantee == Guarantee::AuthConsistent && check.guarantee == Guarantee::Permitted
     });
     let related = checks.flat_map(|check| &check.findings).filter(|other| {
         other.kind.is_some()
@@ -298,7 +301,7 @@ pub(super) fn first_sign(
 }
 
 /// Whether a member that violates this guarantee has a different state from the others.
-pub fn is_divergence(guarantee: Guarantee) -> bool {
+pub(super) fn is_divergence(guarantee: Guarantee) -> bool {
     use Guarantee as G;
     matches!(
         guarantee,

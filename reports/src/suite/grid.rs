@@ -226,7 +226,6 @@ fn unreached<'a>(cells: &[(Combination, &'a Cell)]) -> Vec<&'a str> {
 }
 
 /// The short form of each grid. It precedes the summary, which must stay short.
-#[doc(hidden)]
 pub fn grid_text(suite: &Suite) -> String {
     let mut text = Text::new(log::WIDTH).whole();
     for grid in grids(suite) {
@@ -237,7 +236,6 @@ pub fn grid_text(suite: &Suite) -> String {
 
 impl Cell {
     /// Whether a run of this combination reached or missed a stage that none of the stored stories names as such.
-    #[doc(hidden)]
     pub fn learns_stages_from(&self, story: &crate::Story) -> bool {
         let stored = || self.runs.iter().filter_map(|run| run.story.as_ref());
         let is_new_hit = |name| stored().all(|old| !old.guarantees.reached.contains(name));

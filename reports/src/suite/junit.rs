@@ -66,7 +66,7 @@ fn case(suite: &Suite, cell: &Cell, class: &str) -> Markup {
     let run = cell.deciding();
     let message = match run {
         Some(run) => describe(run).0,
-        None if cell.runs.is_empty() => "it has no finished run",
+        None if cell.runs.is_empty() => "the job ended before it had a finished run",
         None => "the expected bugs reproduced in separate runs",
     };
     let violated = run.map(Run::violated).unwrap_or_default();
@@ -79,6 +79,9 @@ fn case(suite: &Suite, cell: &Cell, class: &str) -> Markup {
         testcase classname={ "gauntlet." (class) } name=(sanitize(&cell.scenario)) time=(seconds(took)) {
             @match cell.outcome {
                 Outcome::Passed => {}
+                Outcome::NotRun if cell.runs.is_empty() => {
+                    skipped message=(message) {}
+                }
                 Outcome::Known | Outcome::NotRun => {
                     skipped message={ (cell.outcome.words()) ": " (message) } {}
                 }
@@ -146,7 +149,7 @@ fn own_checks(suite: &Suite) -> Markup {
                 @if missed {
                     failure message="a planted bug was not caught" { (sanitize(control.why.as_deref().unwrap_or(""))) }
                 }
-                @if skipped { skipped message="the suite was interrupted" {} }
+                @if skipped { skipped message=(sanitize(control.skip_reason().unwrap_or("the suite was interrupted"))) {} }
             }
             @for problem in &problems {
                 "\n"

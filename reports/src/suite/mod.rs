@@ -21,11 +21,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Bug, Guarantees, Story};
 
-#[doc(hidden)]
 pub use grid::grid_text;
 pub use junit::{FILE as JUNIT_FILE, junit};
 pub use page::html;
-#[doc(hidden)]
 pub use text::known_bugs_text;
 pub use text::text;
 pub use unknown::{PartKind, UnknownPart};
@@ -99,7 +97,6 @@ pub struct Problem {
 }
 
 impl Problem {
-    #[doc(hidden)]
     pub fn unfinished_comparison(why: &str) -> Self {
         let message = format!("The comparison did not finish: {why}");
         Self::new(Exit::Inconclusive, "interrupted", &message)
@@ -189,9 +186,21 @@ pub struct Control {
     /// The scenario that should reproduce the planted bug.
     pub scenario: String,
     pub caught: bool,
+    /// The runs that were not skipped.
     pub runs: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
+}
+
+impl Control {
+    /// Why the machine could not run the control, if it could not.
+    fn skip_reason(&self) -> Option<&str> {
+        if self.runs == 0 {
+            self.why.as_deref()
+        } else {
+            None
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -276,7 +285,6 @@ impl Run {
     }
 
     /// Whether known bugs explain all violations that the run may have.
-    #[doc(hidden)]
     pub fn has_only_known_bugs(&self) -> bool {
         matches!(self.outcome, Outcome::Known | Outcome::Absent)
     }
@@ -326,7 +334,7 @@ impl Outcome {
     }
 
     /// Whether the outcome is unexpected and needs attention.
-    pub fn is_surprise(self) -> bool {
+    pub(crate) fn is_surprise(self) -> bool {
         matches!(self, Self::New | Self::Failed | Self::Absent)
     }
 }
@@ -489,6 +497,13 @@ impl Suite {
             let text = "--strict is set, and the build has changed behaviour";
             add(Exit::Violated, "changed behaviour", text);
         }
+        if let Some(why) = self.control.skip_reason()
+            && ran > 0
+            && !allows_reduced
+        {
+            let text = format!("{REDUCED}. The control was skipped: {why}");
+            add(Exit::Inconclusive, "skipped control", &text);
+        }
         if self.missed_control() {
             let Control {
                 bug, scenario, why, ..
@@ -548,7 +563,7 @@ impl Suite {
 
     /// Whether the bug planted as a positive control went undetected, although the suite ran to its end.
     fn missed_control(&self) -> bool {
-        !self.control.caught && self.ended.is_none()
+        !self.control.caught && self.control.skip_reason().is_none() && self.ended.is_none()
     }
 
     /// The number of combinations of scenario and store that were not skipped.
@@ -601,7 +616,6 @@ impl Suite {
     }
 
     /// The directory of the run that was kept for a known bug.
-    #[doc(hidden)]
     pub fn run_of_bug(&self, bug: &Bug) -> Option<&str> {
         self.kept_run(bug)?.dir.as_deref()
     }

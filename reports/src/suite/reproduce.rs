@@ -2,7 +2,7 @@
 
 use super::{Cell, Outcome, Store, Suite};
 use crate::artifact::consent_flags;
-use crate::commands::{known_flag, quoted};
+use crate::commands::quoted;
 
 impl Suite {
     /// The command that reproduces a scenario's new failure from the job's artifact.
@@ -43,6 +43,6 @@ impl Suite {
             words.extend(["--run", dir]);
         }
         let consent = consent_flags(dir, store.map(|store| store.spec.as_str()));
-        Vec::from_iter(words.into_iter().map(quoted)).join(" ") + &consent + &known_flag()
+        Vec::from_iter(words.into_iter().map(quoted)).join(" ") + &consent
     }
 }

@@ -134,7 +134,6 @@ fn add_known_bugs(log: &mut Log, suite: &Suite) {
 }
 
 /// Describes each known bug that reproduced, with its report, and each stale anchor. It precedes the summary, which must stay short.
-#[doc(hidden)]
 pub fn known_bugs_text(suite: &Suite, place: &str) -> String {
     let mut text = Text::new(log::WIDTH);
     for (index, known) in rows::known_bugs(suite).enumerate() {

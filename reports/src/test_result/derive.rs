@@ -20,7 +20,7 @@ impl TestResult {
     /// Derives a test's result from one run. [`store`](Self::store) stays empty until
     /// [`Story::lead_with`](crate::Story::lead_with) sets it.
     pub fn of(record: &TestRecord, report: &Report<'_>) -> Self {
-        let clients = harm::check(report.run, &record.baseline);
+        let clients = checker::harm::check(report.run, &record.baseline);
         let run = summarize_run(record, report, &clients);
         let runs: Vec<_> = record.other_runs.iter().chain([&run]).collect();
         let has_served = report.run.phase_at(Phase::Traffic).is_some();
@@ -90,7 +90,11 @@ impl TestResult {
     }
 }
 
-fn summarize_run(record: &TestRecord, report: &Report<'_>, clients: &harm::ClientCheck) -> TestRun {
+fn summarize_run(
+    record: &TestRecord,
+    report: &Report<'_>,
+    clients: &checker::harm::ClientCheck,
+) -> TestRun {
     let run = report.run;
     let healed = run.phase_at(Phase::Heal).unwrap_or(u64::MAX);
     let spans = faults::spans(Some(report.plan), run.steps(), healed);

@@ -9,9 +9,9 @@ pub(crate) mod text;
 
 use std::fmt;
 
+use checker::harm::{Baseline, ClientFinding};
 use checker::history::words::count;
 use checker::verdict::{Exit, Judgement, Verdict};
-use harm::{Baseline, ClientFinding};
 use serde::{Deserialize, Serialize};
 
 pub use self::junit::junit;

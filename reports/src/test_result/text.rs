@@ -1,7 +1,7 @@
 //! Renders the result of a test for terminals and logs.
 
+use checker::harm::ClientFinding;
 use checker::history::words::count;
-use harm::ClientFinding;
 
 use super::{NOTE_PREFIX, TestResult, TestRun};
 use crate::terminal::{Limits, write_story};

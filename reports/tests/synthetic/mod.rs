@@ -19,7 +19,7 @@ use checker::history::{
 use checker::run::{About, Recorded, Records, Run};
 use checker::verdict::Judgement;
 use reports::{Report, Story};
-use scenarios::plan::Plan;
+use scenarios::plan::{Note, Plan};
 
 use store::{Dice, Store};
 
@@ -41,11 +41,11 @@ pub struct Made {
 
 impl Made {
     pub fn html(&self) -> String {
-        self.reported(|report| reports::html(report, &Story::of(report)))
+        self.html_with(&reports::MemberFiles::default())
     }
 
     pub fn html_with(&self, files: &reports::MemberFiles) -> String {
-        self.reported(|report| reports::html_with(report, &Story::of(report), files))
+        self.reported(|report| page(report, &Story::of(report), files))
     }
 
     pub fn text(&self) -> String {
@@ -161,8 +161,7 @@ pub fn hostile() -> Made {
     check.findings[0].keys = vec![HOSTILE.into()];
     made.plan.title = HOSTILE.into();
     made.plan.issue = "javascript:alert(3)".into();
-    made.plan.seed = HOSTILE.into();
-    made.plan.drawn.push((HOSTILE.into(), HOSTILE.into()));
+    made.plan.notes.push(Note::chosen(HOSTILE, HOSTILE));
     made.dir = HOSTILE.into();
     made
 }
@@ -479,4 +478,10 @@ pub fn clock() -> ClockPair {
         at: 0,
         wall_unix_ns: 1_795_342_272_000_000_000,
     }
+}
+
+/// The report of a run that has no sealed segments.
+pub fn page(report: &reports::Report<'_>, story: &Story, files: &reports::MemberFiles) -> String {
+    let measurements = checker::measure::measure(report.run, &checker::measure::Totals::default());
+    reports::html(report, story, files, &measurements, &Default::default())
 }

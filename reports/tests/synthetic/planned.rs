@@ -1,8 +1,8 @@
 //! The plan of the synthetic runs.
 
 use scenarios::plan::{
-    Action, ClientPlan, ClusterPlan, Expectation, ExpectedVerdict, PLAN_MAJOR, PLAN_MINOR, Plan,
-    Profile, SEED_SCHEME, Step, StepPhase, StorePin, Target, TrafficPlan,
+    Action, ClientPlan, ClusterPlan, Expectation, ExpectedVerdict, Note, PLAN_MAJOR, PLAN_MINOR,
+    Plan, Profile, SEED_SCHEME, Step, StepPhase, StorePin, Target, TrafficPlan,
 };
 
 use super::{Shape, member_of};
@@ -18,7 +18,7 @@ pub fn plan(shape: Shape) -> Plan {
         via: None,
         action,
     };
-    let drawn = [
+    let choices = [
         ("target", "m2"),
         ("kill after", "62 ms into the defragmentation"),
         ("down for", "850 ms"),
@@ -44,16 +44,19 @@ pub fn plan(shape: Shape) -> Plan {
         issue: "https://github.com/etcd-io/etcd/issues/14685".into(),
         tests: Vec::new(),
         limits: Vec::new(),
-        seed: "4711".into(),
+        seed: 4711,
         seed_scheme: SEED_SCHEME.into(),
+        origin: scenarios::plan::PlanOrigin::Scenario,
+        shrunk: false,
+        external_clients: false,
         store: StorePin {
             spec: format!("etcd@{version}"),
             version: version.into(),
             sha256: "5a3c1f0e9b7d4c62a8e0f1d2c3b4a5968778695a4b3c2d1e0f9e8d7c6b5a4938".into(),
             ..StorePin::default()
         },
-        drawn: drawn
-            .map(|(name, value)| (name.into(), value.into()))
+        notes: choices
+            .map(|(name, value)| Note::chosen(name, value))
             .to_vec(),
         rounds: Vec::new(),
         cluster: ClusterPlan {

@@ -4,7 +4,7 @@
 //! that the self-test must detect, and the bugs that verdicts name.
 //!
 //! A signature only names a failure: on a user's build, `runner::campaign::resolution` decides whether a job passes with it.
-//! A built-in one names no action in `after`, because an action only says that a step began. A bug whose cause nobody knows
+//! A built-in one names no action in `after`, because an action only says that a step began. A bug whose cause is unknown
 //! has the precondition `unknown-cause`.
 //!
 //! The `scenarios` and `sometimes` of a built-in entry mean only built-in scenarios and identical files. Another file
@@ -17,6 +17,7 @@ mod plant;
 mod read;
 mod releases;
 mod retired;
+mod stored;
 
 use std::fmt;
 use std::path::Path;
@@ -35,6 +36,7 @@ pub use lint::built_in_warnings;
 pub use plant::{Planting, describe, note, plant};
 pub use read::parse;
 pub use releases::{FIRST, NEWEST, Range, Releases, is_newer_than_known, newest_known};
+pub use stored::{added_entries, added_entries_of, use_stored};
 
 use crate::error::{Error, Problem};
 use crate::names::nearest;
@@ -49,10 +51,6 @@ pub struct Bug {
     /// Other IDs that refer to this bug: those of duplicates that were merged into it, and other names of its advisory.
     #[serde(default)]
     aliases: Vec<String>,
-    /// Whether a user's `--known` file may redefine this built-in bug. Set on bugs added after that flag was released,
-    /// so that files that already use the ID keep loading.
-    #[serde(default)]
-    replaceable: bool,
     /// A one-line description of the bug, worded so that it can follow the bug's name and a colon.
     pub title: String,
     /// The impact on users, in one line.
@@ -119,7 +117,6 @@ pub struct Bug {
 /// What a bug leaves wrong in one member.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Defect {
     pub symptom: DefectSymptom,
     /// The earlier events that tell this bug from others with the same symptom, as in a [`Signature`].
@@ -201,13 +198,11 @@ impl Bug {
     }
 
     /// The release that brought this bug's fix to the store, if the store's version should have the fix.
-    #[doc(hidden)]
-    pub fn fix_in(&self, store: &StorePin) -> Option<&Version> {
+    pub(crate) fn fix_in(&self, store: &StorePin) -> Option<&Version> {
         self.releases.fix_in(&self.release_of(store)?)
     }
 
     /// The bug's signatures, consequences and defect, as the checker takes them.
-    #[doc(hidden)]
     pub fn signatures(&self) -> Vec<Signature> {
         let mut signatures = if self.severity == Severity::Minor {
             self.shows.iter().map(Signature::for_minor_bug).collect()
@@ -255,7 +250,6 @@ impl Bug {
     }
 
     /// Whether the bug has a defect or a signature, by which it is recognised in any scenario.
-    #[doc(hidden)]
     pub fn is_recognisable(&self) -> bool {
         self.defect.is_some() || !self.shows.is_empty()
     }
@@ -348,38 +342,20 @@ static KNOWN_BUGS: OnceLock<Vec<Bug>> = OnceLock::new();
 static USERS_FILE: OnceLock<String> = OnceLock::new();
 
 /// The path of the file whose bugs were added to the known-bug list.
-#[doc(hidden)]
 pub fn users_file() -> Option<&'static str> {
     USERS_FILE.get().map(String::as_str)
 }
 
 /// Every known bug, most severe first.
 pub fn record() -> &'static [Bug] {
-    KNOWN_BUGS.get_or_init(|| worst_first(built_in()))
+    stored::list().unwrap_or_else(|| KNOWN_BUGS.get_or_init(|| worst_first(built_in())))
 }
 
-/// Adds the bugs in a user's file to this process's known-bug list.
-/// Fails with [`Error::Read`], or with [`Error::File`] if the file is invalid.
+/// Adds the bugs in a user's file to this process's known-bug list, and removes the `forgotten` ones, which are then
+/// reported as new. Returns a warning for each value in the file that no finding can have. `methods` are the API's gRPC
+/// methods, such as `KV/Range`.
 ///
-/// # Panics
-///
-/// If the known-bug list has already been read.
-pub fn add(file: &str) -> Result<(), Error> {
-    change(Some(file), &[])
-}
-
-/// Adds the bugs in a user's file, and removes the `forgotten` ones, which are then reported as new.
-/// Fails like [`add`], and with [`Error::Plan`] for an unknown ID.
-///
-/// # Panics
-///
-/// If the known-bug list has already been read.
-pub fn change(file: Option<&str>, forgotten: &[String]) -> Result<(), Error> {
-    load(file, forgotten, &[]).map(drop)
-}
-
-/// As [`change`], and returns a warning for each value in the file that no finding can have. `methods` are the API's
-/// gRPC methods, such as `KV/Range`.
+/// Fails with [`Error::Read`], with [`Error::File`] if the file is invalid, and with [`Error::Plan`] for an unknown ID.
 ///
 /// # Panics
 ///
@@ -398,43 +374,8 @@ pub fn load(
                 path: file.into(),
                 source,
             })?;
-        let mut reserved = bugs.clone();
-        reserved.retain(|bug| !bug.replaceable);
-        let mut users = Vec::new();
-        let read::Parsed {
-            bugs: entries,
-            accepted,
-            warnings: mut messages,
-        } = read::parse_beside(&reserved, file, &text)?;
-        for bug in entries {
-            let unknown = lint::unknown_values(bug.get_ref(), methods).into_iter();
-            messages.extend(unknown.map(|message| (bug.span().start, message)));
-            bugs.retain(|built_in| built_in.id != bug.get_ref().id);
-            users.push(Bug {
-                is_users: true,
-                ..bug.into_inner()
-            });
-        }
-        bugs.append(&mut users);
-        for table in accepted {
-            let start = table.span().start;
-            let read::Accept {
-                difference,
-                scenario,
-            } = table.into_inner();
-            let Some(id) = difference.strip_prefix(ACCEPTED_BUG) else {
-                continue;
-            };
-            let Some(bug) = bugs.iter_mut().find(|bug| bug.has_id(id)) else {
-                return Err(Error::File {
-                    file: file.into(),
-                    problems: Problem::all_at(&text, vec![(start, no_such_bug(id, &bugs))]),
-                });
-            };
-            bug.accepted_in.push(scenario);
-        }
-        let problems = Problem::all_at(&text, messages).into_iter();
-        warnings.extend(problems.map(|problem| format!("{file}:{problem}")));
+        warnings = add_entries(&mut bugs, file, &text, methods)?;
+        stored::note_users_text(&text);
     }
     for id in forgotten {
         if !bugs.iter().any(|bug| bug.has_id(id)) {
@@ -453,6 +394,52 @@ pub fn load(
         "the known-bug list must be changed before it is read"
     );
     Ok(warnings)
+}
+
+/// Adds the entries of a user's file to `bugs`, in place of those with the same IDs, and returns its warnings.
+fn add_entries(
+    bugs: &mut Vec<Bug>,
+    file: &str,
+    text: &str,
+    methods: &[&str],
+) -> Result<Vec<String>, Error> {
+    let mut users = Vec::new();
+    let read::Parsed {
+        bugs: entries,
+        accepted,
+        warnings: mut messages,
+    } = read::parse_file(file, text)?;
+    for bug in entries {
+        let unknown = lint::unknown_values(bug.get_ref(), methods).into_iter();
+        messages.extend(unknown.map(|message| (bug.span().start, message)));
+        bugs.retain(|built_in| built_in.id != bug.get_ref().id);
+        users.push(Bug {
+            is_users: true,
+            ..bug.into_inner()
+        });
+    }
+    bugs.append(&mut users);
+    for table in accepted {
+        let start = table.span().start;
+        let read::Accept {
+            difference,
+            scenario,
+        } = table.into_inner();
+        let Some(id) = difference.strip_prefix(ACCEPTED_BUG) else {
+            continue;
+        };
+        let Some(bug) = bugs.iter_mut().find(|bug| bug.has_id(id)) else {
+            return Err(Error::File {
+                file: file.into(),
+                problems: Problem::all_at(text, vec![(start, no_such_bug(id, bugs))]),
+            });
+        };
+        bug.accepted_in.push(scenario);
+    }
+    let problems = Problem::all_at(text, messages).into_iter();
+    Ok(problems
+        .map(|problem| format!("{file}:{problem}"))
+        .collect())
 }
 
 fn no_such_bug(id: &str, bugs: &[Bug]) -> String {
@@ -517,7 +504,6 @@ pub fn of(plan: &Plan) -> Vec<(&'static Bug, &'static Range)> {
 }
 
 /// The bugs that the tested store should no longer have, as the checker takes them.
-#[doc(hidden)]
 pub fn fixed_in_store(plan: &Plan) -> Vec<KnownBug> {
     let listed = of(plan);
     record()

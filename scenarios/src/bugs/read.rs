@@ -19,7 +19,7 @@ use crate::steps::ACTIONS;
 /// Parses a known-bug file. `file` is its name in error messages.
 /// Fails with [`Error::File`], which lists each problem with its line and column.
 pub fn parse(file: &str, text: &str) -> Result<Vec<Bug>, Error> {
-    let bugs = parse_beside(&[], file, text)?.bugs;
+    let bugs = parse_file(file, text)?.bugs;
     Ok(bugs.into_iter().map(Spanned::into_inner).collect())
 }
 
@@ -30,7 +30,7 @@ pub(super) struct Parsed {
     pub(super) warnings: Vec<(usize, String)>,
 }
 
-/// What the list needs of an `[[accept]]` table. A comparison validates the tables that accept its differences.
+/// The fields that the list reads from an `[[accept]]` table. A comparison validates the tables that accept its differences.
 #[derive(Deserialize)]
 pub(super) struct Accept {
     #[serde(default)]
@@ -38,8 +38,8 @@ pub(super) struct Accept {
     pub(super) scenario: Option<String>,
 }
 
-/// Like [`parse`], but also returns the rest of the file, and rejects IDs that `others` already use.
-pub(super) fn parse_beside(others: &[Bug], file: &str, text: &str) -> Result<Parsed, Error> {
+/// Like [`parse`], but also returns the rest of the file.
+pub(super) fn parse_file(file: &str, text: &str) -> Result<Parsed, Error> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct File {
@@ -63,7 +63,7 @@ pub(super) fn parse_beside(others: &[Bug], file: &str, text: &str) -> Result<Par
         warnings.extend(messages.map(|message| (start, message)));
     }
     let mut problems = Vec::new();
-    let mut ids = BTreeSet::from_iter(others.iter().map(|other| &other.id));
+    let mut ids = BTreeSet::new();
     for bug in &bugs {
         let is_listed = !ids.insert(&bug.get_ref().id);
         if let Some(message) = validate(bug.get_ref(), is_listed) {
@@ -89,7 +89,7 @@ fn validate(bug: &Bug, is_listed: bool) -> Option<String> {
     }
     if is_listed {
         return Some(format!(
-            "bug {id:?} is already listed, see `gauntlet list --bugs`; choose another id"
+            "bug {id:?} is already listed in this file; choose another id"
         ));
     }
     if bug.releases.ranges().is_empty() && bug.switched_on.is_none() {
@@ -222,7 +222,7 @@ mod tests {
             let text = format!("{ROW}breaks = [\"durable\"]\n{lines}\n");
             let Parsed {
                 mut bugs, warnings, ..
-            } = parse_beside(&[], "my.toml", &text).unwrap();
+            } = parse_file("my.toml", &text).unwrap();
             let bug = Bug {
                 is_users: true,
                 ..bugs.remove(0).into_inner()

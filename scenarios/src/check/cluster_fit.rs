@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use crate::error::{At, Flaw};
 use crate::names::suggest;
-use crate::plan::Plan;
+use crate::plan::{Note, Plan};
 use crate::steps::{Action, Clients, Cut, DropConnections, Shape, SlowLink, Step, Target};
 
 /// The files that members find in their working directory when `tls` is on.
@@ -97,8 +97,9 @@ fn check_flag(flag: &str, tls: bool) -> Result<(), String> {
 /// sampled values, since other seeds give other values.
 fn check_fixed_values(plan: &Plan, index: usize) -> Result<(), String> {
     let prefix = format!("steps.{}.action.", index + 1);
-    let mut sampled = plan.drawn.iter();
-    if sampled.any(|(path, value)| path.starts_with(&prefix) && !value.ends_with("(given)")) {
+    let is_sampled =
+        |note: &Note| matches!(note, Note::Chosen { name, .. } if name.starts_with(&prefix));
+    if plan.notes.iter().any(is_sampled) {
         return Ok(());
     }
     let (target, to) = match &plan.steps[index].action {

@@ -37,7 +37,6 @@ impl Plan {
     }
 
     /// The warning that no client may access the traffic's keys, for a plan that the command line has changed.
-    #[doc(hidden)]
     pub fn access_warning(&self) -> Option<String> {
         access_warning(self).map(|flaw| flaw.message)
     }
@@ -189,9 +188,9 @@ fn fatal_flaws(plan: &Plan) -> Vec<Flaw> {
     flaws
 }
 
-/// Validates the name, seed and rounds. The name must be usable as a directory name and in commands.
+/// Validates the name and rounds. The name must be usable as a directory name and in commands.
 fn head(plan: &Plan) -> Vec<String> {
-    let (name, seed) = (&plan.scenario, &plan.seed);
+    let name = &plan.scenario;
     let allowed = |char: char| char.is_alphanumeric() || "-_.".contains(char);
     let mut flaws = Vec::new();
     if name.is_empty() || name.starts_with(['-', '.']) || !name.chars().all(allowed) {
@@ -203,9 +202,6 @@ fn head(plan: &Plan) -> Vec<String> {
         flaws.push(format!(
             "{name:?} is the name of a link in the output directory; choose another name"
         ));
-    }
-    if seed.parse::<u64>().is_err() {
-        flaws.push(format!("seed {seed:?} is not a number"));
     }
     let ends = [&[0], &plan.rounds[..], &[plan.steps.len()]].concat();
     if !plan.rounds.is_empty() && !ends.is_sorted_by(|a, b| a < b) {

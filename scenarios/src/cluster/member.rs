@@ -16,7 +16,6 @@ use crate::fields::Fields;
 
 /// The settings that one member has at every start, in addition to the cluster's.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct MemberSettings {
     /// An initial member, or a member that a step adds.
     pub name: String,
@@ -26,7 +25,6 @@ pub struct MemberSettings {
     pub env: Vec<String>,
 }
 
-#[doc(hidden)]
 impl ClusterPlan {
     fn settings_of(&self, member: &str) -> Option<&MemberSettings> {
         self.member_settings.iter().find(|own| own.name == member)

@@ -15,7 +15,7 @@ use super::swarm::Swarm;
 use super::{COMPOSED, merge, schedule};
 use crate::names::suggest;
 use crate::plan::{Operation, STAGES, Stage};
-use crate::{Error, Scenario};
+use crate::{Error, Scenario, ScenarioOrigin};
 
 const BEFORE_WORKLOAD: &str = "-under-";
 const BETWEEN_NEMESES: &str = "-and-";
@@ -27,7 +27,6 @@ pub const CATCH_UP_FLAG: &str = "--snapshot-catchup-entries=30";
 const EXAMPLE_FAILPOINT: &str = "raftBeforeAdvance";
 
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Nemesis {
     pub name: &'static str,
     pub about: &'static str,
@@ -239,12 +238,6 @@ impl Combination {
         Some(nemeses.and_then(|nemeses| Ok(Self::new(&nemeses, Workload::find(workload)?))))
     }
 
-    /// The combination of which this is the unchanged scenario, if any.
-    pub fn of(scenario: &Scenario) -> Option<Self> {
-        let combination = Self::parse(&scenario.name)?.ok()?;
-        (combination.text() == scenario.text).then_some(combination)
-    }
-
     /// Whether [`Self::with_upgrade`] is another combination, and can run on an older release without failpoints.
     pub fn allows_upgrade(&self) -> bool {
         !self.has_upgrade() && !self.tries_all_failpoints()
@@ -274,7 +267,10 @@ impl Combination {
 
     /// The scenario for a store that supports everything.
     pub fn scenario(&self) -> Result<Scenario, Error> {
-        self.parse_text(&self.text())
+        Ok(Scenario {
+            origin: ScenarioOrigin::Combination(self.clone()),
+            ..self.parse_text(&self.text())?
+        })
     }
 
     /// Why a nemesis could not act at all on this store, in a cluster of this size.
@@ -297,22 +293,20 @@ impl Combination {
         })
     }
 
-    /// The scenario without what the store lacks. Ask [`Self::why_unfit`] first.
-    pub fn scenario_for(&self, support: &Support<'_>) -> Result<Scenario, Error> {
-        self.parse_text(&self.text_for(support, None))
-    }
-
-    /// Like [`Self::scenario_for`], for one run.
-    #[doc(hidden)]
-    pub fn scenario_with(&self, support: &Support<'_>, swarm: &Swarm) -> Result<Scenario, Error> {
-        self.parse_text(&self.text_for(support, Some(swarm)))
+    /// The scenario without what the store lacks, and with the choices of one run, if any. Ask [`Self::why_unfit`] first.
+    pub fn scenario_with(
+        &self,
+        support: &Support<'_>,
+        swarm: Option<&Swarm>,
+    ) -> Result<Scenario, Error> {
+        self.parse_text(&self.text_for(support, swarm))
     }
 
     fn parse_text(&self, text: &str) -> Result<Scenario, Error> {
         Scenario::built_in(&format!("generated/{self}.toml"), text)
     }
 
-    fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let support = Support {
             has_stage: &|_| true,
             failpoints: &[EXAMPLE_FAILPOINT.to_owned()],

@@ -7,7 +7,6 @@ use crate::plan::Operation;
 
 /// One thing that a composed scenario may have.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Row {
     /// Its table and its name there, such as `step:defragment`.
     pub name: String,

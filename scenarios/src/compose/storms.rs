@@ -61,7 +61,6 @@ static STORMS: LazyLock<StormFile> = LazyLock::new(|| {
 
 /// Something that a storm can do without.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Part {
     Delays,
     ShortQueues,
@@ -81,13 +80,6 @@ impl fmt::Display for Part {
 impl Storm {
     pub fn named(name: &str) -> Option<&'static Self> {
         STORMS.storm.iter().find(|storm| storm.name == name)
-    }
-
-    /// The row of a built-in scenario. `None` for an edited copy.
-    pub fn of(scenario: &Scenario) -> Option<&'static Self> {
-        let mut storms = STORMS.storm.iter().zip(files());
-        let (storm, _) = storms.find(|(_, (_, text))| *text == scenario.text)?;
-        Some(storm)
     }
 
     pub fn parts(&self) -> Vec<Part> {

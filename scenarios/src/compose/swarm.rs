@@ -14,7 +14,7 @@ use crate::names::suggest;
 use crate::plan::Operation;
 use crate::stream::Stream;
 
-/// The name under which [`Plan::drawn`](crate::plan::Plan::drawn) lists the choices of a run, and `--set` fixes them.
+/// The name under which [`Plan::notes`](crate::plan::Plan::notes) lists the choices of a run, and `--set` fixes them.
 pub const CHOICES: &str = "choices";
 
 /// Names, probabilities, and the requests per second of all clients that write. 0 is as fast as the cluster can go.
@@ -122,7 +122,6 @@ impl Choice {
     }
 
     /// Whether members of etcd 3.4 and 3.5 in one cluster apply the run's requests alike. They differ in some changes of accounts.
-    #[doc(hidden)]
     pub fn suits_upgrade_from_3_4(&self) -> bool {
         !matches!(self.effect, Effect::ExtraSteps)
     }
@@ -135,7 +134,6 @@ impl Choice {
 
 impl Combination {
     /// The choices of the run with this seed.
-    #[doc(hidden)]
     pub fn sample_choices(&self, seed: u64) -> Vec<Choice> {
         let mut stream = Stream::new(seed, &format!("choices of {self}"));
         // The choices of a group cover consecutive parts of the interval from 0 to 1, in which the seed picks one point.
@@ -160,7 +158,6 @@ impl Combination {
     }
 
     /// Parses a list of names that are separated by commas.
-    #[doc(hidden)]
     pub fn parse_choices(&self, list: &str) -> Result<Vec<Choice>, String> {
         let mut choices = self.possible_choices();
         let mut names: Vec<_> = list.split(',').map(str::trim).collect();
@@ -186,7 +183,6 @@ impl Combination {
     }
 
     /// Every choice, in the order in which they are applied.
-    #[doc(hidden)]
     pub fn possible_choices(&self) -> Vec<Choice> {
         let workload = self.workload;
         let mut choices = vec![Choice::new("restart", 1.0, Effect::Restart)];

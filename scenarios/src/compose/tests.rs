@@ -78,18 +78,17 @@ fn a_composed_scenario_is_valid_with_any_seed() {
 }
 
 #[test]
-fn a_title_makes_only_an_older_plan_composed() {
+fn a_title_makes_only_an_older_scenario_composed() {
     let plan_of = |fields: &str| {
         let text = format!("title = '{TITLE}'\n{fields}");
         let scenario = Scenario::parse("s.toml", &text).unwrap();
         crate::plan(&scenario, 1, &Overrides::default()).unwrap()
     };
-    let mut own = plan_of("name = 'own'");
-    assert!(!own.is_composed());
-    own.minor = 11;
-    assert!(own.is_composed());
+    assert!(!plan_of("name = 'own'").is_composed());
     assert!(plan_of("name = 'composed-7'").is_composed());
     let mut marked = plan_of("name = 'own'\ncomposed = true");
+    marked.note_left_out("a flag".into());
     marked.clear_choices();
     assert!(marked.is_composed());
+    assert_eq!(marked.omissions(crate::plan::Omission::Part), ["a flag"]);
 }

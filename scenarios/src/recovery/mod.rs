@@ -24,7 +24,7 @@ use crate::{Error, Scenario};
 pub const NAME: &str = "recovery";
 
 /// The variant in which the member is held in a defragmentation instead of being away. `smoke` has it too.
-pub const DEFRAG_WINDOW: &str = "defrag-window";
+pub(crate) const DEFRAG_WINDOW: &str = "defrag-window";
 
 const LAZY_COMMITS: &str = "--backend-batch-interval=1h";
 const EAGER_COMMITS: &str = "--backend-batch-limit=1";
@@ -96,7 +96,6 @@ static VARIANTS: [Recovery; 5] = [
 
 /// Something that a scenario can do without.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Part {
     /// Without this, an only member restarts after each round of changes.
     Peers,
@@ -151,11 +150,8 @@ impl fmt::Display for Part {
 }
 
 impl Recovery {
-    /// The generator of a built-in scenario. `None` for an edited copy.
-    pub fn of(scenario: &Scenario) -> Option<&'static Self> {
-        let mut variants = VARIANTS.iter().zip(files());
-        let (variant, _) = variants.find(|(_, (_, text))| *text == scenario.text)?;
-        Some(variant)
+    pub(crate) fn named(name: &str) -> Option<&'static Self> {
+        VARIANTS.iter().find(|variant| variant.name == name)
     }
 
     /// All parts of the scenario. A part can depend only on earlier ones.
@@ -336,13 +332,5 @@ mod tests {
                 }
             }
         }
-    }
-
-    #[test]
-    fn only_the_built_in_text_is_generated_again() {
-        let mut scenario = crate::find(NAME).unwrap();
-        assert_eq!(Recovery::of(&scenario).unwrap().name, NAME);
-        scenario.text += "\n# edited";
-        assert!(Recovery::of(&scenario).is_none());
     }
 }

@@ -4,8 +4,6 @@
 //! complete within `[[step.steps]]`.
 
 #[cfg(test)]
-mod editor_tests;
-#[cfg(test)]
 mod tests;
 
 pub const SCENARIO: &str = include_str!("../../schema/scenario.json");

@@ -130,7 +130,7 @@ impl Arm {
 
     /// Whether this fault can be injected through a failpoint, which can only hold a thread, kill the process or report
     /// the hit. `called_from` is ignored, since a failpoint is a single location.
-    pub fn fits_points(&self) -> bool {
+    pub(crate) fn fits_points(&self) -> bool {
         matches!(self.act, Act::Kill | Act::Hold { .. } | Act::Report)
     }
 
@@ -145,7 +145,6 @@ impl Arm {
     }
 
     /// Selects the injection mechanism for a binary that has these failpoints.
-    #[doc(hidden)]
     pub fn binding_among(
         &self,
         store: &StorePin,

@@ -11,7 +11,6 @@ const STROBE_PERIOD_MIN: u64 = 5 * MS;
 const STROBE_TIME_MAX: u64 = 60 * SECOND;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Clock {
     pub target: Target,
     /// The difference from the machine's clock.
@@ -65,7 +64,6 @@ impl Clock {
     }
 
     /// Describes the change, such as `-1h` or `strobing to +200ms`.
-    #[doc(hidden)]
     pub fn describe(&self) -> String {
         let offset = checker::history::words::clock_offset(self.offset_ms);
         if self.strobe_ms > 0 {
@@ -77,7 +75,6 @@ impl Clock {
 }
 
 impl Plan {
-    #[doc(hidden)]
     pub fn shifts_clocks(&self) -> bool {
         self.steps
             .iter()

@@ -8,7 +8,6 @@ use crate::field::Field;
 use crate::fields::Fields;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct DamageFiles {
     pub target: Target,
     /// A glob for file names or, if it contains a slash, for paths within the data directory.

@@ -26,7 +26,6 @@ const THREADS_MAX: u64 = 12;
 const HOLD_MS_MAX: u64 = SECOND / MS;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct DelayThreads {
     pub target: Target,
     /// The name by which other steps refer to the delays.
@@ -67,17 +66,14 @@ fn file_of(line: &str) -> &str {
 
 impl DelayThreads {
     /// Whether an entry of [`lines`](Self::lines) selects a source line, such as `kvstore.go:210`.
-    #[doc(hidden)]
     pub fn selects(entry: &str, line: &str) -> bool {
         entry == line || entry == file_of(line)
     }
 
     /// The [`fault`](Self::fault) of the step that a comparison or a combination adds to a scenario. It lasts as long as the traffic.
-    #[doc(hidden)]
     pub const OF_COMPARISON: &str = "aimed delays";
 
     /// Whether the step names no function, and so delays all of etcd's own code.
-    #[doc(hidden)]
     pub fn covers_all_code(&self) -> bool {
         self.functions == [ALL_CODE]
     }
@@ -117,7 +113,6 @@ impl DelayThreads {
 }
 
 impl Plan {
-    #[doc(hidden)]
     pub fn has_delays(&self) -> bool {
         self.steps
             .iter()
@@ -125,7 +120,6 @@ impl Plan {
     }
 
     /// Replaces the lines to which delays in all code were narrowed by their files, since another build has other line numbers.
-    #[doc(hidden)]
     pub fn widen_delays_to_files(&mut self) {
         for step in &mut self.steps {
             if let Action::DelayThreads(delays) = &mut step.action
@@ -138,7 +132,6 @@ impl Plan {
     }
 
     /// Makes the `delay_threads` steps hold nothing. The steps remain, so that the others keep their numbers.
-    #[doc(hidden)]
     pub fn omit_delays(&mut self, why: &str) {
         for step in &mut self.steps {
             if let Action::DelayThreads(delays) = &mut step.action {
@@ -153,7 +146,6 @@ impl Plan {
     }
 
     /// Sets the variables with which other threads run while one is held, unless the plan has its own values.
-    #[doc(hidden)]
     pub fn add_delay_environment(&mut self) {
         let is_hold = |step: &Step| matches!(&step.action, Action::Arm(arm) if matches!(arm.act, Act::Hold { .. }));
         if self.steps.iter().any(is_hold) {

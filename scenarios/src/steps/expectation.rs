@@ -195,7 +195,6 @@ impl RequestStep {
         (is_missing && self.since.includes(release) && !is_allowed).then_some(method)
     }
 
-    #[doc(hidden)]
     pub fn expects_success(&self) -> bool {
         self.rejected.is_none() && self.no_success_ms.is_none()
     }
@@ -289,7 +288,7 @@ impl ExpectStep {
             });
         }
         if let Some(name) = f.optional("metric") {
-            if let Err(why) = name.parse::<measure::MetricSelector>() {
+            if let Err(why) = name.parse::<checker::measure::MetricSelector>() {
                 let example = r#"'grpc_server_handled_total{grpc_code!="OK"}'"#;
                 f.problem(format!("metric: {why}; write, for example, {example}"));
             }
@@ -336,7 +335,7 @@ impl ExpectStep {
                 Err("the text is empty; quote part of a log line".into())
             }
             Condition::NoLog { text } if text.contains(".*") => {
-                Err(format!("no_log: {}", measure::limits::NOT_A_REGEX))
+                Err(format!("no_log: {}", checker::measure::limits::NOT_A_REGEX))
             }
             Condition::NoLog { .. } if self.within_ms == 0 => Err(
                 "no_log observes nothing if \"within\" is 0; set how long to follow the log".into(),

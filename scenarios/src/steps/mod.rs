@@ -8,14 +8,14 @@ mod delays;
 mod disk;
 mod event;
 mod expectation;
-#[cfg(test)]
-mod field_tests;
 mod network;
 pub(crate) mod rounds;
 pub(crate) mod stages;
 mod step;
 mod table;
 mod target;
+#[cfg(test)]
+mod tests;
 mod traits;
 mod unhelpful;
 pub(crate) mod vocabulary;

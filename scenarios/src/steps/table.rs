@@ -80,7 +80,6 @@ macro_rules! actions {
                 match self { $(Self::$variant { .. } => $name,)* }
             }
 
-            #[doc(hidden)]
             pub fn kind(&self) -> FaultAction {
                 match self { $(Self::$variant { .. } => FaultAction::$variant,)* }
             }

@@ -39,7 +39,6 @@ impl fmt::Display for Target {
 
 impl Target {
     /// Whether this is a single member or service to which other steps can refer.
-    #[doc(hidden)]
     pub fn is_named(&self) -> bool {
         match self {
             // A role without `as` is bound to "@STEP".

@@ -11,7 +11,6 @@ use super::{About, Action, Arm, Clients, about};
 
 impl Action {
     /// The action's row, without the effects that these fields rule out.
-    #[doc(hidden)]
     pub fn traits(&self) -> Traits {
         let mut traits = self.kind().traits();
         match self {
@@ -53,12 +52,11 @@ impl Action {
     }
 
     /// Whether this fault can be set up for a member that has not started yet.
-    pub fn can_precede_start(&self) -> bool {
+    pub(crate) fn can_precede_start(&self) -> bool {
         self.traits().is_usable(Use::BeforeStart)
     }
 
     /// Whether the target may be a member that has been removed.
-    #[doc(hidden)]
     pub fn applies_to_removed(&self) -> bool {
         self.traits().selects(Selects::Removed)
     }
@@ -70,7 +68,6 @@ impl Action {
     }
 
     /// Whether any voter can receive this action's requests, so that a step's `via` can choose it.
-    #[doc(hidden)]
     pub fn takes_via(&self) -> bool {
         self.traits().delivery == Delivery::AnyVoter
     }

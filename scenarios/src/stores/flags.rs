@@ -8,9 +8,6 @@ use crate::plan::Plan;
 /// Precedes a list of feature gates, such as `A=true,B=false`.
 pub const FEATURE_GATES: &str = "--feature-gates=";
 
-/// The name under which [`Plan::drawn`] lists the flags that members run without.
-const OMITTED: &str = "cluster.flags_omitted";
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SetBy {
     /// The harness sets this flag in the releases that the table entry lists. The entry's `text` explains why a
@@ -47,7 +44,7 @@ macro_rules! flags {
     };
 }
 
-// The harness fills in the placeholders in braces for each member (harness/runner/src/cluster/flags.rs), and omits a flag
+// The harness fills in the placeholders in braces for each member (harness/runner/src/cluster/host/flags.rs), and omits a flag
 // whose value is empty.
 flags! {
     Harness "--name={name}" "*" "the harness sets it"
@@ -204,7 +201,6 @@ pub fn name(flag: &str) -> &str {
 
 impl Plan {
     /// Whether a wrapper, a command or a variable may add flags to those of the plan, or override them.
-    #[doc(hidden)]
     pub fn may_have_other_flags(&self) -> bool {
         let mut stores = self.swaps.iter().chain([&self.store]);
         stores.any(|store| store.is_wrapper || !store.is_started_directly())
@@ -214,19 +210,6 @@ impl Plan {
     /// The TTL of simple auth tokens in seconds, if the scenario sets it.
     pub fn auth_token_ttl(&self) -> Option<u32> {
         self.cluster.parsed_flags().number("auth-token-ttl")
-    }
-
-    /// Records that members of this store run without a flag of the scenario.
-    pub fn note_omitted_flag(&mut self, flag: &str, store: &str) {
-        let note = (OMITTED.to_owned(), format!("{flag} on {store}"));
-        if !self.drawn.contains(&note) {
-            self.drawn.push(note);
-        }
-    }
-
-    /// The flags of the scenario that members run without, each with its store.
-    pub fn omitted_flags(&self) -> Vec<&str> {
-        self.notes(OMITTED)
     }
 }
 

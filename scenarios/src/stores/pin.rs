@@ -55,7 +55,6 @@ impl StorePin {
     }
 
     /// Whether the store is a binary of the user's, and so may differ from the release whose version it reports.
-    #[doc(hidden)]
     pub fn is_own_build(&self) -> bool {
         let release = self.spec.trim_end_matches("+gofail").strip_prefix("etcd@");
         self.kind != StoreKind::Embedded && release != Some(&self.version)

@@ -6,49 +6,12 @@ use checker::verdict::Guarantee;
 use semver::Version;
 
 use super::{Feature, is_in};
-use crate::plan::{Action, Clients, Plan, Profile, StoreKind, WatchOf, WatcherPlan, Weights};
+use crate::plan::{Action, Clients, Note, Plan, Profile, StoreKind, WatchOf, WatcherPlan, Weights};
 use crate::profile;
 use crate::traffic::Operation;
 
 pub fn lacks(plan: &Plan, feature: Feature) -> bool {
     plan.store.without.iter().any(|name| name == feature.name())
-}
-
-/// The key in [`Plan::drawn`] that lists the parts of the scenario that were omitted because of how the store is
-/// deployed.
-const LEFT_OUT: &str = "left_out";
-
-/// The key in [`Plan::drawn`] that lists why the test machine reduced the plan.
-const DENIED: &str = "denied";
-
-impl Plan {
-    /// Records that the run omits a part of the scenario, as `what (why)`. The result lists it as not covered.
-    pub fn note_left_out(&mut self, part: String) {
-        self.note_once(LEFT_OUT, part);
-    }
-
-    /// Records that the run does less than the store allows, because the machine denies something. `denial` has the
-    /// cause and the remedy.
-    pub fn note_denied(&mut self, denial: String) {
-        self.note_once(DENIED, denial);
-    }
-
-    /// The denials that [`Plan::note_denied`] recorded.
-    pub fn denied(&self) -> Vec<&str> {
-        self.notes(DENIED)
-    }
-
-    fn note_once(&mut self, key: &str, text: String) {
-        let note = (key.to_owned(), text);
-        if !self.drawn.contains(&note) {
-            self.drawn.push(note);
-        }
-    }
-
-    /// The parts that [`Plan::note_left_out`] recorded.
-    pub fn left_out(&self) -> Vec<&str> {
-        self.notes(LEFT_OUT)
-    }
 }
 
 /// The features that a store lacks.
@@ -84,7 +47,7 @@ impl Without {
         self.0.extend(features);
     }
 
-    /// Removes unsupported operations from a plan's traffic and records that in [`Plan::drawn`]. Returns a message for
+    /// Removes unsupported operations from a plan's traffic and records that in [`Plan::notes`]. Returns a message for
     /// each missing feature that the plan cannot do without; if there are any, the plan cannot be run.
     ///
     /// Operations cannot be removed if the scenario adds them to its profile, or if they are most of the traffic: a
@@ -122,8 +85,8 @@ impl Without {
         }
         let (left_out, missed) = self.leave_out(&mut plan.traffic.profile);
         if !left_out.is_empty() {
-            let note = ("traffic.left_out".to_owned(), left_out.join(", "));
-            plan.drawn.push(note);
+            let note = Note::chosen("traffic.left_out", left_out.join(", "));
+            plan.notes.push(note);
         }
         needed.extend(missed);
         needed.retain(|(feature, _)| self.lacks(*feature));
@@ -158,7 +121,6 @@ impl Without {
         needs.iter().copied().find(|feature| self.lacks(*feature))
     }
 
-    #[doc(hidden)]
     pub fn allows(&self, operation: Operation) -> bool {
         self.missing_for(operation).is_none()
     }
@@ -354,11 +316,11 @@ mod tests {
         );
         assert_eq!((weights.watch, weights.compact), (0, 0));
         assert!(weights.put > 0 && weights.get > 0);
-        let (_, left_out) = plan
-            .drawn
-            .iter()
-            .find(|(name, _)| name == "traffic.left_out")
-            .unwrap();
+        let mut notes = plan.notes.iter();
+        let left_out = notes
+            .find(|note| note.name() == "traffic.left_out")
+            .unwrap()
+            .text();
         assert!(
             left_out.contains("txn_cas") && left_out.contains("watch"),
             "{left_out}"

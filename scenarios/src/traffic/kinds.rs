@@ -50,7 +50,7 @@ macro_rules! weights {
                 Operation::ALL.iter().map(|operation| (*operation, self.of(*operation))).collect()
             }
 
-            pub fn of_mut(&mut self, operation: Operation) -> &mut u32 {
+            pub(crate) fn of_mut(&mut self, operation: Operation) -> &mut u32 {
                 match operation { $(Operation::$variant => &mut self.$name,)* }
             }
         }

@@ -77,7 +77,6 @@ pub struct ClientPlan {
 
 impl ClientPlan {
     /// The part of a profile that this client sends. `None` if it is empty, because the store lacks those operations.
-    #[doc(hidden)]
     pub fn own_weights(&self, profile: &Profile) -> Option<Weights> {
         let mut own = profile.weights.clone();
         for operation in Operation::ALL {

@@ -83,7 +83,7 @@ pub enum WatchOf {
 }
 
 impl WatchOf {
-    pub const NAMED: [(&str, Self); 4] = [
+    pub(crate) const NAMED: [(&str, Self); 4] = [
         ("key", Self::Key),
         ("prefix", Self::Prefix),
         ("all", Self::All),
@@ -111,7 +111,7 @@ pub enum WatchStart {
 }
 
 impl WatchStart {
-    pub const NAMED: [(&str, Self); 5] = [
+    pub(crate) const NAMED: [(&str, Self); 5] = [
         ("past", Self::Past),
         ("now", Self::Now),
         ("future", Self::Future),

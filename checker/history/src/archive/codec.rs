@@ -8,7 +8,6 @@ use flate2::bufread::MultiGzDecoder;
 use lzma_rust2::XzReader;
 
 use super::meter::Meter;
-use super::zstd::ZstdReader;
 use super::{damaged, truncated};
 use crate::limits::check_ratio;
 
@@ -31,7 +30,6 @@ impl Codec {
     }
 
     /// As [`decode`](Self::decode), for a caller that raises `free_bytes` while it reads.
-    #[doc(hidden)]
     pub fn decode_adjustable<'a>(
         self,
         input: Box<dyn Read + 'a>,
@@ -42,7 +40,9 @@ impl Codec {
         let content: Box<dyn Read + 'a> = match self {
             Self::Gzip => Box::new(MultiGzDecoder::new(input)),
             Self::Xz => Box::new(XzReader::new_mem_limit(input, true, XZ_MEMORY_KIB)),
-            Self::Zstd => Box::new(ZstdReader::new(input)),
+            Self::Zstd => Box::new(
+                zstd::Decoder::with_buffer(input).expect("only a dictionary can be invalid"),
+            ),
         };
         Box::new(Decoder {
             content,

@@ -13,7 +13,6 @@ mod entries;
 mod meter;
 #[cfg(test)]
 mod tests;
-mod zstd;
 
 use std::io::{self, Chain, Cursor, ErrorKind, Read};
 

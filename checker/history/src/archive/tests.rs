@@ -1,6 +1,5 @@
 use std::io::Write as _;
 
-use ruzstd::encoding::{CompressionLevel, compress_to_vec};
 use tar::{EntryType, GnuExtSparseHeader, Header};
 
 use super::*;
@@ -101,7 +100,10 @@ fn oversized_zip_names_and_indexes_are_rejected() {
 #[test]
 fn truncated_zstd_differs_from_damaged_zstd() {
     let read = |bytes: &[u8]| io::read_to_string(Codec::Zstd.decode(bytes, FREE_BYTES));
-    let mut packed = compress_to_vec(&b"one line of text\n"[..], CompressionLevel::Uncompressed);
+    let mut encoder = zstd::Encoder::new(Vec::new(), 0).unwrap();
+    encoder.include_checksum(true).unwrap();
+    io::Write::write_all(&mut encoder, b"one line of text\n").unwrap();
+    let mut packed = encoder.finish().unwrap();
     assert_eq!(read(&packed).unwrap(), "one line of text\n");
     for end in 4..packed.len() {
         assert_eq!(

@@ -18,7 +18,6 @@ const GIB: u64 = 1 << 30;
 
 /// The maximum size of a file and of each of its lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Limit {
     pub bytes: u64,
     pub line_bytes: u64,
@@ -36,7 +35,7 @@ pub const PLAN: Limit = document(64 * MIB);
 /// A report, which is searched but not parsed.
 pub const REPORT: Limit = document(256 * MIB);
 /// A stream of records. etcd's request limit is 1.5 MiB, but a range over all keys can be larger.
-pub const RECORDS: Limit = lines(64 * GIB, 64 * MIB);
+pub(crate) const RECORDS: Limit = lines(64 * GIB, 64 * MIB);
 /// The outcomes of a campaign that can be resumed.
 pub const JOURNAL: Limit = lines(GIB, 16 * MIB);
 /// A hunt's requests, and its other files.
@@ -53,7 +52,7 @@ pub(crate) const OTHER: Limit = Limit {
 
 const FILES: [(&[&str], Limit); 11] = [
     (&["plan.toml"], PLAN),
-    (&["scenario.toml"], TOML),
+    (&["scenario.toml", "known-bugs.toml"], TOML),
     (
         &["history.jsonl", "faults.jsonl", "observations.jsonl"],
         RECORDS,
@@ -100,7 +99,6 @@ pub const FREE_BYTES: u64 = 256 * MIB;
 /// The maximum compression ratio of larger data. Real records have a ratio of about 50.
 const RATIO_MAX: u64 = 400;
 /// The size up to which the WAL files in an archive of runs are accepted at any compression ratio.
-#[doc(hidden)]
 pub const WAL_BYTES_MAX: u64 = 16 * GIB;
 /// The maximum size of all headers of one tar entry.
 pub(crate) const TAR_HEADERS_MAX: u64 = 4 * MIB;
@@ -162,11 +160,7 @@ pub fn check_ratio(unpacked: u64, packed: u64, free_bytes: u64) -> io::Result<()
 
 /// Formats one of the limits.
 pub fn size(bytes: u64) -> String {
-    match bytes {
-        GIB.. => format!("{} GiB", bytes / GIB),
-        MIB.. => format!("{} MiB", bytes / MIB),
-        _ => format!("{} KiB", bytes / KIB),
-    }
+    format!("{:.0}", bytesize::ByteSize(bytes).display())
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -8,7 +8,6 @@ mod requests;
 mod time;
 
 pub use answers::answer;
-#[doc(hidden)]
 pub use requests::compare;
 pub use requests::request;
 pub use time::{moment, moment_to, timestamp};
@@ -33,12 +32,6 @@ impl Detail {
         value_chars: 32,
         items: 3,
         text_chars: 220,
-    };
-    /// The most generous limits, for tooltips and expanded views.
-    pub const FULL: Self = Self {
-        value_chars: 160,
-        items: 12,
-        text_chars: 700,
     };
 
     pub fn key(self, bytes: &Bytes) -> String {
@@ -170,7 +163,6 @@ pub fn range(key: &Bytes, end: &Bytes, detail: Detail) -> String {
 }
 
 /// A clock's difference from the machine's, such as `-1h 30m`.
-#[doc(hidden)]
 pub fn clock_offset(offset_ms: i64) -> String {
     let sign = if offset_ms < 0 { '-' } else { '+' };
     let text =
@@ -198,7 +190,7 @@ mod tests {
     fn control_characters_in_values_are_escaped() {
         let hostile = Bytes::from("a\u{1b}[2Jb\n\u{202e}c");
         assert_eq!(
-            Detail::FULL.value(&hostile),
+            Detail::SHORT.value(&hostile),
             "\"a\\u{1b}[2Jb\\n\\u{202e}c\""
         );
     }

@@ -38,7 +38,8 @@ pub struct Refutation {
 pub enum Anomaly {
     Unwritten,
     Stale,
-    Lost,
+    /// A result lacks a value. That alone does not show whether the value is lost or the result is stale.
+    Missing,
     Duplicated,
     ReplacedTwice,
     Reordered,
@@ -90,15 +91,13 @@ impl Refutation {
             Anomaly::Stale => {
                 "is stale: it had been replaced, and no operation can have written it again in between"
             }
-            Anomaly::Lost => "was lost: no operation can have removed it",
+            Anomaly::Missing => "is missing, although no operation can have removed it",
             Anomaly::Duplicated => "was duplicated: it was written only once",
             Anomaly::ReplacedTwice => {
                 "was present only once, but two operations directly followed it"
             }
             Anomaly::Reordered => "was seen out of order",
-            Anomaly::Skipped => {
-                "was lost or overtaken: no earlier dequeue is left to have taken it"
-            }
+            Anomaly::Skipped => "was skipped: no earlier dequeue is left to have taken it",
             Anomaly::AcquiredTwice => {
                 return "The mutex was acquired twice, and no release can fall in between.".into();
             }

@@ -1,7 +1,7 @@
 //! Refutes a register whose values repeat, by a pair of operations.
 //!
 //! An operation cannot see a value if an earlier one left another value, and no write of it can fall between the two. The
-//! rule finds lost and stale values however many results are unknown, but never proves that a history holds.
+//! rule finds missing and stale values however many results are unknown, but never proves that a history holds.
 
 use std::collections::HashMap;
 
@@ -61,8 +61,8 @@ pub(crate) fn refute(start: Value, accesses: &[Access]) -> Option<Refutation> {
                 return Some(Refutation::new(Anomaly::Unwritten, seen, [number]));
             }
             (None, Some(&other)) => {
-                let lost = accesses[other].left().flatten();
-                return Some(Refutation::new(Anomaly::Lost, lost, [other, number]));
+                let missing = accesses[other].left().flatten();
+                return Some(Refutation::new(Anomaly::Missing, missing, [other, number]));
             }
             (Some(last), Some(&other))
                 if accesses[last.longest].deadline() < accesses[other].call =>

@@ -80,8 +80,8 @@ struct Chains<'a> {
     evidence: Vec<Option<u32>>,
     /// The compare-and-set that replaced each write's value.
     successor: Vec<Option<u32>>,
-    /// Each read's write, call time and number, in that order.
-    reads: Vec<(u32, u64, u32)>,
+    /// The last read of each write's value, and for each read the previous read of the same value.
+    last_read: Vec<Option<u32>>,
     /// The operations of the chains that have been followed.
     sequence: Vec<usize>,
 }
@@ -99,7 +99,8 @@ impl<'a> Chains<'a> {
     fn link(start: Value, accesses: &'a [Access]) -> Result<Self, Obstacle> {
         let count = accesses.len();
         // `None` stands for several writers.
-        let mut writers: HashMap<Value, Option<u32>, BuildFastHasher> = HashMap::default();
+        let writes = accesses.iter().filter_map(Access::written).count();
+        let mut writers = HashMap::with_capacity_and_hasher(writes + 1, BuildFastHasher);
         writers.insert(start, Some(count as u32));
         for (number, access) in (0..).zip(accesses) {
             if let Some(value) = access.written() {
@@ -114,7 +115,7 @@ impl<'a> Chains<'a> {
             accesses,
             evidence: (0..).zip(accesses).map(own_result).collect(),
             successor: vec![None; count + 1],
-            reads: Vec::new(),
+            last_read: vec![None; count + 1],
             sequence: Vec::with_capacity(count),
         };
         for known in (0..count).filter(|number| accesses[*number].ret.is_some()) {
@@ -126,9 +127,8 @@ impl<'a> Chains<'a> {
                     None => return Err(chains.refute_unwritten(number)),
                 };
                 if accesses[number].written().is_none() {
-                    chains
-                        .reads
-                        .push((writer, accesses[number].call, number as u32));
+                    chains.last_read[number] =
+                        chains.last_read[writer as usize].replace(number as u32);
                 } else if let Some(other) = chains.successor[writer as usize].replace(number as u32)
                 {
                     return Err(chains.refute(
@@ -145,7 +145,6 @@ impl<'a> Chains<'a> {
                 }
             }
         }
-        chains.reads.sort_unstable();
         Ok(chains)
     }
 
@@ -175,9 +174,11 @@ impl<'a> Chains<'a> {
             if (writer as usize) < accesses.len() {
                 self.sequence.push(writer as usize);
             }
-            let reads = &self.reads[self.reads.partition_point(|read| read.0 < writer)..];
-            let reads = reads.iter().take_while(|read| read.0 == writer);
-            self.sequence.extend(reads.map(|read| read.2 as usize));
+            let first_read = self.sequence.len();
+            let previous = |number: &u32| self.last_read[*number as usize];
+            let reads = std::iter::successors(previous(&writer), previous);
+            self.sequence.extend(reads.map(|read| read as usize));
+            self.sequence[first_read..].sort_unstable_by_key(|read| (accesses[*read].call, *read));
             next = self.successor[writer as usize].take();
         }
         let Some(&head) = self.sequence.get(from) else {
@@ -239,8 +240,8 @@ impl<'a> Chains<'a> {
                     .as_ref()
                     .is_some_and(|initial| initial.range == earlier.range)
                 {
-                    let lost = accesses[chain.first_returned].left().flatten();
-                    return Err(self.refute(Anomaly::Lost, lost, &cited));
+                    let missing = accesses[chain.first_returned].left().flatten();
+                    return Err(self.refute(Anomaly::Missing, missing, &cited));
                 }
                 cited.extend([earlier.first_returned, chain.last_called]);
                 return Err(self.refute(Anomaly::Stale, seen, &cited));

@@ -164,7 +164,7 @@ impl<'a> Elements<'a> {
                     .chain(other_return)
                     .find(|(ret, _)| *ret < call)
                 {
-                    return refuted(Anomaly::Lost, Some(*value), [earlier, lacking.number]);
+                    return refuted(Anomaly::Missing, Some(*value), [earlier, lacking.number]);
                 }
             }
         }
@@ -208,13 +208,13 @@ impl<'a> Elements<'a> {
                 };
                 let own = element.last_miss.map_or(add, |miss| miss.max(add));
                 if own.0 > deadline {
-                    return refuted(Anomaly::Lost, value, [seen_by, own.1]);
+                    return refuted(Anomaly::Missing, value, [seen_by, own.1]);
                 }
                 if let Some(((call, source), source_level)) = now
                     && call > deadline
                 {
                     return refuted(
-                        Anomaly::Lost,
+                        Anomaly::Missing,
                         value,
                         [seen_by, source, self.reads[source_level].number],
                     );
@@ -231,7 +231,7 @@ impl<'a> Elements<'a> {
                 return match self.operations[source].op {
                     SetOp::Add(value) => refuted(Anomaly::Unwritten, Some(value), [read]),
                     SetOp::Contains(value, _) => {
-                        refuted(Anomaly::Lost, Some(value), [read, source])
+                        refuted(Anomaly::Missing, Some(value), [read, source])
                     }
                     _ => self.refute_reads(&self.reads[source_level], &self.reads[level]),
                 };

@@ -60,7 +60,6 @@ pub(super) fn compare(run: &Run<'_>, findings: &mut Findings) {
 }
 
 /// The distinct reasons for which a judgement's checks did not compare removed members with the final ones.
-#[doc(hidden)]
 pub fn why_removed_members_are_uncompared(judgement: &Judgement) -> BTreeSet<&str> {
     let gaps = judgement
         .checks

@@ -57,7 +57,6 @@ use crate::state::leases::{
 use crate::verdict::{Assumption, Finding, FindingKind, Gap};
 
 /// The name under which the check's coverage counts expiries.
-#[doc(hidden)]
 pub const LEASE_EXPIRATION: &str = "lease expiration";
 
 const NO_LEASE: &str = "no lease was requested in this run";

@@ -164,11 +164,27 @@ single_effects! {
     triggered_fault: is_concerned TriggeredFault "triggered a fault";
 }
 
-/// Only a deposed leader can release a read in its own term after a response from a later term.
-pub(super) fn repeated_read_index(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+/// The finding's read, if it was served in an earlier term than a response before it. Only a deposed leader does that.
+fn read_of_ended_term<'r, 'a>(run: &'r Run<'a>, finding: &Finding) -> Option<&'r Op<'a>> {
     let read = cited(run, finding).max_by_key(|op| op.call)?;
-    let old_term = read.term().filter(|_| !read.request.writes())?;
+    if read.request.writes() {
+        return None;
+    }
+    let old_term = read.term()?;
     cited(run, finding).find(|op| op.latest() <= read.call && op.term() > Some(old_term))?;
+    Some(read)
+}
+
+pub(super) fn ended_term(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    let read = read_of_ended_term(run, finding)?;
+    Some(Trigger {
+        at: since,
+        text: format!("{} served a read in a term that had ended", read.member),
+    })
+}
+
+pub(super) fn repeated_read_index(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    let read = read_of_ended_term(run, finding)?;
     let retry = of_kind(run, EffectKind::RetriedReadIndex, since)
         .rfind(|retry| retry.at <= read.latest())?;
     Some(describe(retry, "retried a ReadIndex request"))

@@ -4,7 +4,6 @@
 mod dial;
 mod endpoint;
 mod failure;
-#[doc(hidden)]
 pub mod guard;
 mod http;
 mod stalled;
@@ -161,6 +160,13 @@ impl MemberConnection {
             status.set_source(Arc::new(failure));
         }
         status
+    }
+
+    /// The page `/metrics`, if the member serves it on its client port.
+    pub async fn metrics(&self) -> Option<String> {
+        let http = HttpClient::with_dialer(self.dialer.clone(), RESPONSE_TIMEOUT / 2);
+        let page = http.get("/metrics").await?;
+        (page.status == 200).then_some(page.body)
     }
 
     /// The member's etcd version, or why it is unknown.

@@ -2,17 +2,14 @@
 //! quota is cluster-wide, and deleted keys use space until the cluster is compacted.
 //!
 //! The budget is a third of the free quota of the fullest member, after up to about 18 MiB are set aside. If the quota
-//! is not reported, it is 16 MiB, or less if the database is close to etcd's default quota. In a run of 30 s or more,
+//! is not reported, only the user can set it. In a run of 30 s or more,
 //! the clients slow down to make the budget last. A budget that is too small for a scenario's setup is a usage error.
+
+use std::collections::BTreeMap;
 
 use api::pb::etcdserverpb as pb;
 use client::calls::Call;
 use prost::Message as _;
-
-/// The budget if a member does not report its quota.
-const DEFAULT_BUDGET: u64 = 16 << 20;
-
-const ETCD_DEFAULT_QUOTA: i64 = 2 << 30;
 
 /// The room that is set aside for a run's final probes, and for the pages that a commit copies.
 const RESERVE: u64 = 64 << 10;
@@ -36,6 +33,8 @@ pub(super) struct Budget {
     origin: &'static str,
     /// Writes stop if a member has less room than this, whoever has used it.
     room_min: u64,
+    /// The quota of each member that has one, by ID. The Status of etcd before 3.6 does not repeat it.
+    quotas: BTreeMap<u64, i64>,
     used: u64,
     /// The size of the largest value so far, which a put with `ignore_value` may copy.
     largest_value: usize,
@@ -46,28 +45,22 @@ impl Budget {
     pub(super) fn new(statuses: &[pb::StatusResponse], requested: Option<u64>) -> Self {
         let share = |room: u64| room.saturating_sub(RESERVE) / ROOM_DIVISOR;
         let of_user = requested.map(|limit| (limit, "set by --write-budget"));
-        let limits = statuses.iter().map(|status| match room(status) {
-            Some(room) => (
-                share(room.saturating_sub(
-                    LEAF_COPIES * LEAF_BYTES_MAX.min(status.db_size_in_use.unsigned_abs()),
-                )),
-                "a third of the room below the quota; for more, compact and defragment the cluster",
-            ),
-            None => of_user.unwrap_or_else(|| {
-                let likely_room = u64::try_from(ETCD_DEFAULT_QUOTA.saturating_sub(status.db_size));
-                (
-                    likely_room
-                        .map_or(DEFAULT_BUDGET, share)
-                        .min(DEFAULT_BUDGET),
-                    "the default, since the quota is not reported; --write-budget changes it",
-                )
-            }),
+        let limits = statuses.iter().filter_map(|status| {
+            let copies = LEAF_COPIES * LEAF_BYTES_MAX.min(status.db_size_in_use.unsigned_abs());
+            Some((
+                share(room(status)?.saturating_sub(copies)),
+                "a third of the room below the quota, after up to 18 MiB for copied pages; for more, compact and defragment the cluster",
+            ))
         });
         let (limit, origin) = limits.chain(of_user).min().unwrap_or_default();
         Self {
             limit,
             origin,
             room_min: statuses.iter().filter_map(room).min().unwrap_or(0) / 2,
+            quotas: statuses
+                .iter()
+                .map(|status| (member_id(status), status.db_size_quota))
+                .collect(),
             used: 0,
             largest_value: 0,
         }
@@ -83,7 +76,9 @@ impl Budget {
 
     /// Whether a member has less than half of the room that the budget was derived from.
     pub(super) fn is_room_low(&self, status: &pb::StatusResponse) -> bool {
-        room(status).is_some_and(|room| room < self.room_min)
+        let quota = self.quotas.get(&member_id(status));
+        let room = quota.and_then(|quota| room_below(*quota, status));
+        room.is_some_and(|room| room < self.room_min)
     }
 
     /// The most that a request can add to the database. A put also pays for its tombstone, so deletes cost nothing.
@@ -134,8 +129,15 @@ impl std::fmt::Display for Budget {
 
 /// The bytes by which a member's database can grow, if the member reports a quota.
 fn room(status: &pb::StatusResponse) -> Option<u64> {
-    let room = status.db_size_quota.saturating_sub(status.db_size);
-    (status.db_size_quota > 0).then(|| room.max(0).cast_unsigned())
+    room_below(status.db_size_quota, status)
+}
+
+fn room_below(quota: i64, status: &pb::StatusResponse) -> Option<u64> {
+    (quota > 0).then(|| quota.saturating_sub(status.db_size).max(0).cast_unsigned())
+}
+
+fn member_id(status: &pb::StatusResponse) -> u64 {
+    status.header.as_ref().map_or(0, |header| header.member_id)
 }
 
 #[cfg(test)]
@@ -166,16 +168,16 @@ mod tests {
                 0,
             ),
             (vec![status(9, 8)], None, 0),
-            (vec![roomy(), status(0, 0)], None, DEFAULT_BUDGET),
+            (vec![tight(), status(0, 0)], Some(1 << 30), 10_000),
             (vec![status(0, 0)], Some(1 << 30), 1 << 30),
-            (vec![status(ETCD_DEFAULT_QUOTA - 9, 0)], None, 0),
-            (vec![status(3 << 30, 0)], None, DEFAULT_BUDGET),
+            (vec![status(0, 0)], None, 0),
         ] {
             let budget = Budget::new(&statuses, requested);
             assert_eq!(budget.remaining(), expected, "{statuses:?}");
         }
         let budget = Budget::new(&[tight()], None);
         assert!(!budget.is_room_low(&tight()) && budget.is_room_low(&status(960_000, 1_000_000)));
+        assert!(budget.is_room_low(&status(960_000, 0)));
     }
 
     #[test]

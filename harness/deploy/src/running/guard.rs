@@ -202,7 +202,7 @@ mod tests {
 
     #[test]
     fn only_an_alarm_that_the_run_did_not_raise_stops_it() {
-        let guard = Guard::new(Budget::new(&[], None));
+        let guard = Guard::new(Budget::new(&[], Some(1 << 20)));
         let raise = pb::AlarmRequest {
             action: pb::alarm_request::AlarmAction::Activate.into(),
             member_id: 7,

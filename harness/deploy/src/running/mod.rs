@@ -79,17 +79,8 @@ pub struct RunningMember {
 
 impl RunningCluster {
     /// Reads the Status of each endpoint, and writes nothing. `allowed` lists the [`CLUSTER_WIDE`]
-    /// operations that the user permits.
+    /// operations that the user permits. `write_budget` is the user's limit on the bytes that all runs together may write.
     pub async fn connect(
-        options: ConnectOptions,
-        key_prefix: String,
-        allowed: Vec<Feature>,
-    ) -> anyhow::Result<Self> {
-        Self::connect_with_budget(options, key_prefix, allowed, None).await
-    }
-
-    /// Like [`RunningCluster::connect`], with the user's limit on the bytes that all runs together may write.
-    pub async fn connect_with_budget(
         options: ConnectOptions,
         key_prefix: String,
         allowed: Vec<Feature>,
@@ -111,6 +102,11 @@ impl RunningCluster {
             ensure!(
                 *first_cluster.get_or_insert(header.cluster_id) == header.cluster_id,
                 "{url} belongs to a different cluster than the first endpoint"
+            );
+            ensure!(
+                status.db_size_quota > 0 || write_budget.is_some(),
+                "{url} reports no quota, in its Status or in /metrics, and a full quota would block all writes: pass \
+                 --write-budget with at most a third of its free space"
             );
             members.push(RunningMember {
                 url,
@@ -275,13 +271,8 @@ impl Gateway {
         self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Admits the few writes of the run's final probes even if the budget is spent. Their rejection would be blamed on
-    /// the store.
-    pub fn end_traffic(&self) {
-        self.set_probing(true);
-    }
-
-    /// Like [`Self::end_traffic`], but only while `is_probing`.
+    /// While `is_probing`, admits the few writes of the run's probes even if the budget is spent. Their rejection would be
+    /// blamed on the store.
     pub fn set_probing(&self, is_probing: bool) {
         self.upstream.is_probing.store(is_probing, Ordering::SeqCst);
     }

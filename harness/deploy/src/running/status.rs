@@ -3,22 +3,41 @@
 use api::errors::{is_learner, is_permission_denied};
 use api::pb::etcdserverpb as pb;
 use checker::history::{RangeRequest, Request};
+use checker::measure::MetricSelector;
 use client::connect::{MemberConnection, RESPONSE_TIMEOUT, within};
 use tonic::Status;
 
 /// Logs in, and returns the member's Status and whether the user may request it. etcd 3.6.0 to 3.6.11 permit that only
-/// to root. For other users, the result has only the IDs, the version and `is_learner`.
+/// to root. For other users, the result has only the IDs, the version, the sizes and `is_learner`.
 pub(super) async fn read(
     connection: &mut MemberConnection,
     key_prefix: &str,
 ) -> Result<(pb::StatusResponse, bool), Status> {
     connection.log_in().await?;
-    match connection.status().await {
+    let (mut status, is_permitted) = match connection.status().await {
         Err(error) if is_permission_denied(error.code() as i32, error.message()) => {
-            Ok((derive_from_range(connection, key_prefix).await?, false))
+            (derive_from_range(connection, key_prefix).await?, false)
         }
-        status => Ok((status?, true)),
+        status => (status?, true),
+    };
+    if status.db_size_quota == 0
+        && let Some(page) = connection.metrics().await
+        && let Some(sizes) = with_sizes_of(&page, &status)
+    {
+        status = sizes;
     }
+    Ok((status, is_permitted))
+}
+
+/// Takes the quota and the database's sizes from `/metrics`. The Status of etcd before 3.6 has no quota.
+fn with_sizes_of(page: &str, status: &pb::StatusResponse) -> Option<pb::StatusResponse> {
+    let metric = |name: &str| Some(name.parse::<MetricSelector>().ok()?.sum(page).ok()? as i64);
+    Some(pb::StatusResponse {
+        db_size_quota: metric("etcd_server_quota_backend_bytes")?,
+        db_size: metric("etcd_mvcc_db_total_size_in_bytes")?,
+        db_size_in_use: metric("etcd_mvcc_db_total_size_in_use_in_bytes")?,
+        ..status.clone()
+    })
 }
 
 async fn derive_from_range(
@@ -103,23 +122,35 @@ mod tests {
         }
     }
 
+    #[test]
+    fn metrics_give_the_quota() {
+        let page = "etcd_server_quota_backend_bytes 3e+05\netcd_mvcc_db_total_size_in_bytes 20480\n\
+                    etcd_mvcc_db_total_size_in_use_in_bytes 16384\n";
+        let status = with_sizes_of(page, &pb::StatusResponse::default()).unwrap();
+        let sizes = (status.db_size_quota, status.db_size, status.db_size_in_use);
+        assert_eq!(sizes, (300_000, 20_480, 16_384));
+    }
+
     #[tokio::test]
-    async fn a_user_without_status_gets_the_default_budget() {
+    async fn a_user_without_status_or_metrics_must_pass_a_budget() {
         let incoming = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap();
         let options = ConnectOptions {
             endpoints: vec![incoming.local_addr().unwrap().to_string()],
             ..Default::default()
         };
         tokio::spawn(Server::builder().serve_with_incoming(StrictMember, incoming));
-        let connect =
-            |prefix: &str| RunningCluster::connect(options.clone(), prefix.into(), Vec::new());
-        let cluster = connect("/mine/").await.unwrap();
+        let connect = |prefix: &str, budget| {
+            RunningCluster::connect(options.clone(), prefix.into(), Vec::new(), budget)
+        };
+        let error = connect("/mine/", None).await.unwrap_err().to_string();
+        assert!(error.contains("--write-budget"), "{error}");
+        let cluster = connect("/mine/", Some(16 << 20)).await.unwrap();
         assert_eq!(
             (cluster.members[0].id, cluster.permits_status()),
             (7, false)
         );
         assert!(cluster.describe_budget().starts_with("16 MiB"));
-        let error = connect("/theirs/").await.unwrap_err().to_string();
+        let error = connect("/theirs/", None).await.unwrap_err().to_string();
         assert!(error.contains("--key-prefix"), "{error}");
     }
 }

@@ -6,7 +6,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::hash::{DefaultHasher, Hasher as _};
-use std::io::{self, BufRead as _, BufReader, Read as _, Seek as _, SeekFrom};
+use std::io::{self, BufRead as _, BufReader, Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -235,10 +235,17 @@ impl Site {
 
     /// Appends a member's new log lines to `log`. Does nothing if the `cmd-file:` store file has no `log` command.
     pub async fn fetch_log(&self, name: &str, log: &Path) -> anyhow::Result<()> {
-        let mut log = OpenOptions::new().create(true).append(true).open(log)?;
-        if let Some(mut new) = self.read_new_log(name).await? {
-            io::copy(&mut new, &mut log)?;
+        let mut log = io::BufWriter::new(OpenOptions::new().create(true).append(true).open(log)?);
+        let Some(new) = self.read_new_log(name).await? else {
+            return Ok(());
+        };
+        let mut new = io::BufReader::new(new);
+        let mut line = Vec::new();
+        while new.read_until(b'\n', &mut line)? > 0 {
+            log.write_all(crate::secrets::mask(&String::from_utf8_lossy(&line)).as_bytes())?;
+            line.clear();
         }
+        log.flush()?;
         Ok(())
     }
 

@@ -6,6 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use semver::Version;
+use walkdir::WalkDir;
 
 use super::{BUILD_TIMEOUT, MODULE, build_failure, go};
 use crate::command::{self, CommandError};
@@ -46,16 +47,17 @@ pub(super) fn enable(version: &Version, dir: &Path) -> Result<(), SourceError> {
 
 /// Makes a writable copy of a directory without its tests, and adds the copies that have failpoints to `marked`.
 fn copy_module(from: &Path, to: &Path, marked: &mut Vec<PathBuf>) -> Result<(), SourceError> {
-    fs::create_dir(to).io_context("create", to)?;
-    for entry in fs::read_dir(from).io_context("read", from)? {
-        let entry = entry.io_context("read", from)?;
+    for entry in WalkDir::new(from).follow_links(true) {
+        let entry = entry
+            .map_err(std::io::Error::from)
+            .io_context("read", from)?;
         let source = entry.path();
-        let copy = to.join(entry.file_name());
-        let name = entry.file_name().to_string_lossy().into_owned();
-        if source.is_dir() {
-            copy_module(&source, &copy, marked)?;
+        let copy = to.join(entry.relative_path());
+        let name = entry.file_name().to_string_lossy();
+        if entry.file_type().is_dir() {
+            fs::create_dir(&copy).io_context("create", &copy)?;
         } else if !name.ends_with("_test.go") {
-            let content = fs::read(&source).io_context("read", &source)?;
+            let content = fs::read(source).io_context("read", source)?;
             fs::write(&copy, &content).io_context("write", &copy)?;
             if name.ends_with(".go") && memchr::memmem::find(&content, MARKER).is_some() {
                 marked.push(copy);

@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 use install::Spelling;
 use scenarios::Scenario;
 use scenarios::combination::{CATCH_UP_FLAG, Combination, Support, workloads};
-use scenarios::plan::{Stage, StoreKind};
+use scenarios::plan::{Note, Stage, StoreKind};
 use scenarios::stores::Feature;
 use scenarios::stream::Stream;
 use scenarios::swarm::{CHOICES, Choice, Swarm};
@@ -155,18 +155,19 @@ impl Cell<'_> {
         support: &Support<'_>,
         swarm: &Swarm,
     ) -> anyhow::Result<PreparedRun> {
-        let scenario = combination.scenario_with(support, swarm)?;
+        let scenario = combination.scenario_with(support, Some(swarm))?;
         let mut cell = Cell {
             scenario: &scenario,
             ..self.clone()
         };
         cell.overrides.set.retain(|(path, _)| path != CHOICES);
         let mut ready = cell.prepare_scenario()?;
-        let mut names = swarm.names();
-        if self.given_choices().is_some() {
-            names += " (given)";
-        }
-        ready.plan.drawn.push((CHOICES.into(), names));
+        ready.plan.notes.push(if self.given_choices().is_some() {
+            Note::given(CHOICES, swarm.names())
+        } else {
+            Note::chosen(CHOICES, swarm.names())
+        });
+        ready.composed = Some(scenario.text.clone());
         Ok(ready)
     }
 

@@ -8,8 +8,8 @@ use anyhow::Context as _;
 use checker::history::limits;
 use serde::{Deserialize, Serialize};
 
-use super::Outcome;
 use crate::BUILD;
+use crate::run::Outcome;
 
 #[derive(Serialize, Deserialize)]
 struct Line {

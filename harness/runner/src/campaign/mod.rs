@@ -8,7 +8,6 @@ pub mod odds;
 mod parts;
 pub mod planting;
 pub mod resolution;
-#[doc(hidden)]
 pub mod running;
 pub mod selftest;
 pub mod shard;
@@ -24,17 +23,11 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use checker::judge::Shown;
-use checker::verdict::{Exit, Guarantee, Judgement, Verdict};
-use reports::Story;
-use scenarios::bugs::{self, Bug, Planting};
-use scenarios::combination::Combination;
-use scenarios::plan::{Action, Expectation, ExpectedVerdict, Plan};
-use scenarios::recovery::Recovery;
+use checker::verdict::Exit;
+use scenarios::bugs::Planting;
+use scenarios::plan::{Action, Omission, Plan};
 use scenarios::stores::{Feature, Without};
-use scenarios::storms::Storm;
-use scenarios::{Comparison, Overrides, Scenario};
-use serde::{Deserialize, Serialize};
+use scenarios::{Overrides, Scenario, ScenarioOrigin};
 
 use crate::campaign::exit_code::{exit_of, store_error};
 use crate::campaign::planting::plant;
@@ -42,10 +35,7 @@ use crate::cluster::environment::Topology;
 use crate::cluster::launcher::launcher;
 use crate::cluster::{Program, Unfit, absent_location, check_faults};
 use crate::run::progress::Progress;
-use crate::run::{
-    Interrupted, RunOptions, RunSummary, capabilities, footprint, run as run_plan,
-    run_reporting_failure, run_unreported,
-};
+use crate::run::{Controls, Interrupted, Outcome, Reporting, RunOptions, capabilities, footprint};
 use crate::subject::{self, Subject};
 use crate::system::capacity::{Capacity, SAMPLE, has_disk_space};
 use crate::system::console::{causes, errln};
@@ -53,7 +43,6 @@ use crate::system::signals;
 use crate::system::usage::usage;
 
 /// Warnings about the requests of a scenario's steps, such as a key that was probably meant as text.
-#[doc(hidden)]
 pub fn request_warnings(scenario: &Scenario) -> Vec<scenarios::Problem> {
     scenario.locate(0, |plan| {
         let mut warnings = crate::nemesis::check_calls(plan).warnings;
@@ -97,15 +86,11 @@ impl<'a> Cell<'a> {
 
     /// Generates the plan. Installs the releases that its steps swap members to, which may take minutes.
     pub fn prepare(&self) -> anyhow::Result<PreparedRun> {
-        if let Some(recovery) = Recovery::of(self.scenario) {
-            return self.prepare_recovery(recovery);
-        }
-        if let Some(storm) = Storm::of(self.scenario) {
-            return self.prepare_storm(storm);
-        }
-        match Combination::of(self.scenario) {
-            Some(combination) => self.prepare_combination(&combination),
-            None => self.prepare_scenario(),
+        match &self.scenario.origin {
+            ScenarioOrigin::File => self.prepare_scenario(),
+            ScenarioOrigin::Recovery(recovery) => self.prepare_recovery(recovery),
+            ScenarioOrigin::Storm(storm) => self.prepare_storm(storm),
+            ScenarioOrigin::Combination(combination) => self.prepare_combination(combination),
         }
     }
 
@@ -141,7 +126,7 @@ impl<'a> Cell<'a> {
         let bound = if has_topology && plan.steps.iter().any(|step| is_swap(&step.action)) {
             Err("the scenario changes the members' release".to_owned())
         } else {
-            plan.bind_releases_with(&self.subject.pin, &combinations::can_install)
+            plan.bind_releases(&self.subject.pin, &combinations::can_install)
         };
         let start = match bound {
             Ok(spec) if spec == self.subject.pin.spec => self.subject.clone(),
@@ -300,6 +285,8 @@ pub struct PreparedRun {
     denied: Vec<String>,
     /// Whether the store already has the known bug that the run was asked to plant (deliberately reintroduce).
     pub already_present: bool,
+    /// For a combination, the scenario file with the seed's choices, as adapted to the store.
+    pub composed: Option<String>,
 }
 
 impl PreparedRun {
@@ -329,6 +316,7 @@ impl PreparedRun {
             missing,
             denied,
             already_present: false,
+            composed: None,
             plan,
             options: RunOptions {
                 program,
@@ -340,6 +328,7 @@ impl PreparedRun {
                 private: false,
                 first_port: None,
                 allows_stale: false,
+                controls: Controls::default(),
             },
         })
     }
@@ -350,7 +339,11 @@ impl PreparedRun {
         if !self.missing.iter().all(|why| self.denied.contains(why)) {
             return Vec::new();
         }
-        let of_parts = self.plan.denied().into_iter().map(str::to_owned);
+        let of_parts = self
+            .plan
+            .omissions(Omission::Denied)
+            .into_iter()
+            .map(str::to_owned);
         self.denied.iter().cloned().chain(of_parts).collect()
     }
 
@@ -371,30 +364,16 @@ impl PreparedRun {
 
     /// Runs the plan. A harness failure is returned as an outcome; an interruption by a signal is returned as an error.
     pub fn run(&self, progress: &Progress) -> anyhow::Result<Outcome> {
-        self.complete(run_plan(&self.plan, &self.options, progress), progress)
+        self.execute(progress, Reporting::Full)
     }
 
     /// Like [`run`](Self::run), but writes only the verdict and the measurements. If the run is kept,
     /// [`judge_and_write`](crate::judging::judge_and_write) adds its report.
     pub fn run_unreported(&self, progress: &Progress) -> anyhow::Result<Outcome> {
-        self.complete(
-            run_unreported(&self.plan, &self.options, progress),
-            progress,
-        )
+        self.execute(progress, Reporting::WithoutReport)
     }
 
-    /// Like [`run`](Self::run), for a suite, which deletes the directory of a run that passes.
-    fn run_in_suite(&self) -> anyhow::Result<Outcome> {
-        let progress = Progress::new("", true);
-        let run = run_reporting_failure(&self.plan, &self.options, &progress);
-        self.complete(run, &progress)
-    }
-
-    fn complete(
-        &self,
-        run: impl Future<Output = anyhow::Result<RunSummary>>,
-        progress: &Progress,
-    ) -> anyhow::Result<Outcome> {
+    fn execute(&self, progress: &Progress, reporting: Reporting) -> anyhow::Result<Outcome> {
         if !self.missing.is_empty() {
             let missing = self.missing.join("; ");
             return Ok(Outcome {
@@ -402,12 +381,13 @@ impl PreparedRun {
                 ..Outcome::without(&self.plan, Exit::NothingRan, missing)
             });
         }
+        let run = crate::run::run(&self.plan, &self.options, progress, reporting);
         let result = runtime()?.block_on(run);
         progress.finish();
         match result {
-            Ok(summary) => Ok(Outcome {
+            Ok(outcome) => Ok(Outcome {
                 denied: self.denials(),
-                ..Outcome::judged(&self.plan, summary)
+                ..outcome
             }),
             Err(error) if exit_of(&error) == Exit::Inconclusive => Err(error),
             Err(error) => Ok(Outcome {
@@ -416,207 +396,6 @@ impl PreparedRun {
             }),
         }
     }
-}
-
-/// The result of a finished run. Every run counts: a failed run is never retried and replaced.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Outcome {
-    pub scenario: String,
-    pub store: String,
-    pub version: String,
-    pub seed: String,
-    /// The run's verdict; `None` if the run was skipped or interrupted, or the harness failed.
-    pub verdict: Option<Verdict>,
-    pub guarantee: Option<Guarantee>,
-    pub broken: Vec<Guarantee>,
-    pub exit: u8,
-    /// Whether the result matches `--expect` or, without that flag, the known-bug list.
-    pub as_expected: Option<bool>,
-    /// The known bugs that reproduced, for example `etcd #22209`.
-    pub known: Vec<String>,
-    /// The number of violations that no known bug explains.
-    pub new: u64,
-    pub sentence: String,
-    pub ops: u64,
-    /// The number of completed steps, including those that inject no fault.
-    pub faults: u64,
-    pub faults_failed: u64,
-    pub rounds: u64,
-    pub time_to_verdict_ms: u64,
-    /// The run directory; `None` once it has been removed.
-    pub dir: Option<PathBuf>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub why: Option<String>,
-    /// Why the machine skipped or reduced the run: see [`PreparedRun::denials`].
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub denied: Vec<String>,
-    /// The run's failures, used to compare it with other runs.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub shown: Vec<Shown>,
-    /// What the known-bug list expects of the release, if the run differs from it.
-    #[serde(skip)]
-    pub expected: Option<Expectation>,
-    /// The known bugs that the scenario should have reproduced on this store, but did not.
-    #[serde(skip)]
-    pub missing_bugs: Vec<&'static Bug>,
-    /// Those of `known` that the run [only resembles](checker::verdict::Known::only_resembles).
-    #[serde(skip)]
-    pub resembled: Vec<String>,
-    /// Whether the judge found the run complete, and explained by known bugs.
-    #[serde(skip)]
-    pub is_explained: bool,
-    #[serde(skip)]
-    pub story: Option<Story>,
-}
-
-impl Outcome {
-    pub fn of(plan: &Plan) -> Self {
-        Self {
-            scenario: plan.scenario.clone(),
-            store: plan.tested_store().spec.clone(),
-            version: plan.tested_store().version.clone(),
-            seed: plan.seed.clone(),
-            ..Self::default()
-        }
-    }
-
-    pub fn without(plan: &Plan, exit: Exit, why: String) -> Self {
-        Self {
-            exit: exit.code(),
-            why: Some(why),
-            ..Self::of(plan)
-        }
-    }
-
-    /// Builds a run's outcome from the checker's verdicts. Fields that the verdicts do not determine keep their
-    /// defaults.
-    pub fn of_judgement(plan: &Plan, judgement: &Judgement) -> Self {
-        let known = judgement.known.iter();
-        Self {
-            verdict: Some(judgement.verdict),
-            guarantee: judgement.guarantee,
-            broken: judgement.broken().collect(),
-            exit: judgement.exit,
-            known: known.clone().map(|known| known.issue.clone()).collect(),
-            resembled: known
-                .filter(|known| known.only_resembles)
-                .map(|known| known.issue.clone())
-                .collect(),
-            new: judgement.new,
-            shown: Shown::with_failed_step(judgement),
-            is_explained: judgement.exit == Exit::Known.code(),
-            ..Self::of(plan)
-        }
-    }
-
-    fn judged(plan: &Plan, summary: RunSummary) -> Self {
-        let missing_bugs = missing_bugs(plan, &summary.judgement);
-        let as_expected = match plan.compare(&summary.judgement) {
-            Comparison::AsExpected => Some(missing_bugs.is_empty()),
-            Comparison::NotAsExpected => Some(false),
-            Comparison::Undecided | Comparison::Unstated => None,
-        };
-        let expected = plan.expected().filter(|_| as_expected == Some(false));
-        let millis = u64::try_from(summary.time_to_verdict.as_millis());
-        let story = &summary.story;
-        // A pass also says what the run left out.
-        let mut sentence = story.sentence.clone();
-        if story.verdict == Verdict::Holds {
-            if story.guarantees.operations.is_some() {
-                sentence += &format!(" {}", story.guarantees.line());
-            }
-            if !story.about.is_empty() {
-                sentence += &format!(" {}", story.about);
-            }
-            if !story.stale.is_empty() {
-                sentence += &format!(" Stale: {}.", story.stale.join("; "));
-            }
-            if !story.not_covered.is_empty() {
-                sentence += &format!(" Not checked: {}.", story.not_covered.join("; "));
-            }
-        } else if Exit::of(story.exit) == Exit::Inconclusive && !story.fix.is_empty() {
-            // The violation is a known bug, and so is not the reason for the exit code.
-            sentence += &format!(" {}", story.fix);
-        }
-        Self {
-            as_expected,
-            expected: expected.cloned(),
-            missing_bugs,
-            sentence,
-            ops: summary.operations,
-            faults: summary.faults.done,
-            faults_failed: summary.faults.failed,
-            rounds: summary.faults.rounds,
-            time_to_verdict_ms: millis.unwrap_or(u64::MAX),
-            dir: Some(summary.dir),
-            story: Some(summary.story),
-            ..Self::of_judgement(plan, &summary.judgement)
-        }
-    }
-
-    pub fn exit(&self) -> Exit {
-        Exit::of(self.exit)
-    }
-
-    /// Whether the store or the machine lacks something that the scenario needs, whatever the seed.
-    pub fn is_skipped(&self) -> bool {
-        self.verdict.is_none() && self.exit() == Exit::NothingRan
-    }
-
-    pub fn is_decided(&self) -> bool {
-        matches!(self.verdict, Some(Verdict::Holds | Verdict::Violated))
-    }
-
-    /// The verdict, or why there is none, in a word or two.
-    pub fn verdict_name(&self) -> &'static str {
-        match (self.verdict, self.exit()) {
-            (Some(verdict), _) => verdict.name(),
-            (None, Exit::NothingRan) => "skipped",
-            (None, Exit::Inconclusive) => "inconclusive",
-            (None, _) => "harness fault",
-        }
-    }
-
-    /// Drops the outcome's large fields, to save memory in callers that keep many outcomes.
-    pub fn in_brief(self) -> Self {
-        Self {
-            expected: None,
-            story: None,
-            shown: Vec::new(),
-            ..self
-        }
-    }
-
-    pub fn remove(&mut self) -> std::io::Result<()> {
-        self.dir.take().map_or(Ok(()), std::fs::remove_dir_all)
-    }
-}
-
-/// The bugs that a plan expects and its run did not reproduce. Each is matched by name: another bug that violates the
-/// same guarantee does not stand in for it.
-fn missing_bugs(plan: &Plan, judgement: &Judgement) -> Vec<&'static Bug> {
-    let expectation = plan.expected();
-    if expectation.is_none_or(|row| row.verdict != ExpectedVerdict::Violated) {
-        return Vec::new();
-    }
-    let mut expected = match &plan.planted {
-        // A planted bug is reported as a new violation.
-        Some(_) if judgement.new > 0 => Vec::new(),
-        Some(planted) => Vec::from_iter(bugs::find(&planted.issue)),
-        // The user's build may have the fix.
-        None if plan.tested_store().is_own_build() => Vec::new(),
-        None => {
-            let of_release = bugs::of(plan).into_iter().map(|(bug, _)| bug);
-            Vec::from_iter(of_release.filter(|bug| bug.lists(&bug.scenarios, plan)))
-        }
-    };
-    expected.retain(|bug| {
-        judgement
-            .known
-            .iter()
-            .all(|known| known.issue != bug.name())
-    });
-    expected
 }
 
 pub fn median(times: impl IntoIterator<Item = u64>) -> u64 {
@@ -756,7 +535,7 @@ pub fn resolve(spec: &str, without: &[String]) -> anyhow::Result<Subject> {
 }
 
 pub fn runtime() -> anyhow::Result<tokio::runtime::Runtime> {
-    Ok(crate::run::runtime(2)?)
+    Ok(crate::system::runtime(2)?)
 }
 
 pub fn typed_time(time: Duration) -> String {

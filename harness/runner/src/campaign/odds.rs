@@ -60,34 +60,6 @@ impl fmt::Display for HitCount {
     }
 }
 
-/// The rate at which a failure originally reproduced. Later runs are compared with it.
-#[derive(Clone, Copy, Debug)]
-pub struct Rate(f64);
-
-impl Rate {
-    pub fn of(count: HitCount) -> Self {
-        // Cap the rate, so that a single miss never decides the test.
-        Self((count.shown as f64 / count.runs.max(1) as f64).min(0.95))
-    }
-
-    /// Whether the failure still reproduces at nearly this rate (Wald's sequential test). `None` if more runs are
-    /// needed.
-    pub fn is_sustained(self, seen: HitCount) -> Option<bool> {
-        let (sustained, lost) = (0.9 * self.0, 0.6 * self.0);
-        let missed = (seen.runs - seen.shown) as f64;
-        let evidence = seen.shown as f64 * (sustained / lost).ln()
-            + missed * ((1.0 - sustained) / (1.0 - lost)).ln();
-        let enough = (SURE / (1.0 - SURE)).ln();
-        (evidence.abs() >= enough).then_some(evidence > 0.0)
-    }
-
-    /// The maximum number of runs for the sequential test. If the test is still inconclusive then, the failure counts
-    /// as no longer reproducing at this rate.
-    pub fn runs_max(self) -> u64 {
-        (20.0 / self.0).ceil() as u64
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -102,18 +74,6 @@ mod tests {
         assert_eq!(rounded(0, 10), (0, 28));
         assert_eq!(rounded(5, 10), (24, 76));
         assert_eq!(rounded(0, 0), (0, 100));
-    }
-
-    #[test]
-    fn a_clear_case_takes_few_runs_and_a_rare_one_many() {
-        let sustained = |rate: f64, shown, runs| Rate(rate).is_sustained(HitCount { shown, runs });
-        assert_eq!(sustained(0.95, 7, 7), None);
-        assert_eq!(sustained(0.95, 8, 8), Some(true));
-        assert_eq!(sustained(0.95, 0, 2), None);
-        assert_eq!(sustained(0.95, 0, 3), Some(false));
-        assert_eq!(sustained(0.95, 14, 20), None);
-        assert_eq!(sustained(0.2, 0, 40), None);
-        assert_eq!(sustained(0.2, 0, 42), Some(false));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Fits a generated scenario to a store and a machine, by leaving out the parts that they rule out.
 
 use scenarios::Scenario;
-use scenarios::plan::StoreKind;
+use scenarios::plan::{Omission, StoreKind};
 use scenarios::recovery::{Part, Recovery};
 use scenarios::storms::{self, Storm};
 
@@ -100,7 +100,7 @@ fn why_unmet(part: Part, parts: &[Part], ready: &PreparedRun) -> Option<String> 
 
 fn why_not_shrunk(ready: &PreparedRun) -> Option<String> {
     let plan = &ready.plan;
-    let can_shrink =
-        plan.store.kind == StoreKind::Etcd && !plan.left_out().contains(&SHRINK_LEFT_OUT);
+    let can_shrink = plan.store.kind == StoreKind::Etcd
+        && !plan.omissions(Omission::Part).contains(&SHRINK_LEFT_OUT);
     (!can_shrink).then(|| "only etcd's own executable can be shrunk".into())
 }

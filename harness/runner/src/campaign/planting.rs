@@ -30,7 +30,6 @@ pub fn plant(plan: &mut Plan, id: &str) -> anyhow::Result<Planting> {
 }
 
 /// Removes a plan's planted bug, and the expectation that came with it. Returns the bug's ID.
-#[doc(hidden)]
 pub fn remove_planted(plan: &mut Plan) -> Option<String> {
     let planted = plan.planted.take()?;
     plan.expect.clear();
@@ -38,7 +37,6 @@ pub fn remove_planted(plan: &mut Plan) -> Option<String> {
 }
 
 /// Whether a binary accepts the flag that planted the plan's bug, as a wrapper of the embedded store does.
-#[doc(hidden)]
 pub fn accepts_planting_flag(plan: &Plan, program: &Program) -> bool {
     let Some(flag) = plan.planted.as_ref().and_then(flag_of) else {
         return false;
@@ -50,7 +48,6 @@ pub fn accepts_planting_flag(plan: &Plan, program: &Program) -> bool {
 
 /// Plants a stored plan's bug again after its store was replaced, since each kind of store has its own way. A release
 /// that has the bug runs as it is. The error says which stores to use instead.
-#[doc(hidden)]
 pub fn replant(plan: &mut Plan) -> Result<(), String> {
     let Some(id) = remove_planted(plan) else {
         return Ok(());

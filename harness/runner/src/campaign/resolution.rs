@@ -13,9 +13,9 @@ use crate::subject::{self, Subject};
 use crate::system::console::errln;
 
 /// The repeats in which a resemblance must not recur. A regression that fails half of its runs escapes 6 % of the time.
-pub const REPEATS: u64 = 4;
+pub(crate) const REPEATS: u64 = 4;
 /// The further repeats of a plan with delays, without them. Delays provoke etcd's own races, but most regressions need none.
-pub const REPEATS_WITHOUT_DELAYS: u64 = 2;
+pub(crate) const REPEATS_WITHOUT_DELAYS: u64 = 2;
 /// The repeats in which a failure that may be chance must not recur.
 pub const RECHECKS: u64 = 2;
 /// The most runs of a build or its reference for one failure. So many show a race of one run in 20 with a probability of 95 %.
@@ -31,7 +31,7 @@ const SUSPICIOUS_CHANCE: f64 = 0.2;
 /// Up to this probability, the build is worse. Six failures against six passes reach it.
 const SIGNIFICANT_CHANCE: f64 = 0.002;
 
-/// What one run says about a failure.
+/// The classification of a failure after its first run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Suspicion {
     /// It is a known bug, and not [only a resemblance](checker::verdict::Known::only_resembles).
@@ -203,7 +203,8 @@ impl Evidence {
         let worse = self
             .sides()
             .find(|(_, rates, _)| rates.leads(SUSPICIOUS_CHANCE));
-        let (mut own, mut other) = (HitCount::default(), HitCount::default());
+        let mut own = HitCount::default();
+        let mut other = HitCount::default();
         for (omits_delays, rates, _) in self.sides() {
             if worse.is_none_or(|(worse, ..)| worse == omits_delays) {
                 own.shown += rates.repeats.shown;
@@ -249,11 +250,23 @@ pub fn find_reference(build: &Subject) -> anyhow::Result<Subject> {
     Ok(release.with_accepted_etcd_args(&build.etcd_args).0)
 }
 
-/// Says what to pass if the runs could not decide whether a failure is the bug with this name.
-pub fn advise(bug: &str) -> String {
+/// Says that the runs could not decide whether a failure is the bug with this name, and what to pass. `reference_problem` is why
+/// no reference could run it, if none could.
+pub fn describe_open(
+    failure: &str,
+    bug: &str,
+    reason: &str,
+    reference_problem: Option<&str>,
+) -> String {
     let id = bugs::find_by_name(bug).map_or(bug, |bug| &bug.id);
+    let why = match reference_problem {
+        Some(why) => format!("No reference can run it: {}", why.trim_end_matches('.')),
+        None => "The runs do not decide whether it is a regression".to_owned(),
+    };
+    // A summary shortens the message at its end, and the cause can be long.
     format!(
-        "Pass --against with a build that lacks your changes, or a --known file that accepts \"{ACCEPTED_BUG}{id}\""
+        "{failure} resembles {bug}, but {reason}. Pass --against with a build that lacks your changes, or a --known file \
+         that accepts \"{ACCEPTED_BUG}{id}\". {why}"
     )
 }
 

@@ -11,9 +11,11 @@ use failpoints::ports::{PortLease, lease};
 use failpoints::process::{ExitStatus, Process, SpawnSpec};
 use scenarios::plan::ClusterPlan;
 
-use super::flags::Flags;
-use super::processes::flag_of;
-use super::{Cluster, MEMBER_BYTES, RecordedProcess, exhaustion, find, free_bytes, logs, starved};
+use super::host::flags::Flags;
+use super::host::{exhaustion, starved};
+use super::launch::flag_of;
+use super::{Cluster, RecordedProcess, find, free_bytes, logs};
+use crate::system::capacity::MEMBER_BYTES;
 
 /// Parts of the names of flags that need the run's certificates. Every lone member is started without them.
 const CERTIFICATE_FLAGS: [&str; 5] = ["-file", "cert", "tls", "cipher", "auth-token"];
@@ -128,92 +130,93 @@ fn lone_flag(flag: &str, has_stand_in: bool) -> Option<String> {
     (!kept.is_empty()).then(|| format!("--feature-gates={}", kept.join(",")))
 }
 
-impl Cluster {
-    fn lone_plan(&self, name: &str, has_stand_in: bool) -> ClusterPlan {
-        let mut plan = self.inner.options.plan.clone();
-        (plan.heartbeat_ms, plan.election_ms) = if has_stand_in {
-            ETCD_TIMING
-        } else {
-            OTHER_TIMING
-        };
-        plan.flags = plan
-            .flags_of(name)
+fn lone_plan(plan: &ClusterPlan, name: &str, has_stand_in: bool) -> ClusterPlan {
+    let mut plan = plan.clone();
+    (plan.heartbeat_ms, plan.election_ms) = if has_stand_in {
+        ETCD_TIMING
+    } else {
+        OTHER_TIMING
+    };
+    plan.flags = plan
+        .flags_of(name)
+        .iter()
+        .filter_map(|flag| lone_flag(flag, has_stand_in))
+        .collect();
+    plan.env = plan.env_of(name).cloned().collect();
+    plan.member_settings.clear();
+    // etcd's assertions would double the time, and a release runs without them.
+    let is_replaced = |variable: &String| {
+        ["GOMAXPROCS=", "GOGC=", "ETCD_VERIFY="]
             .iter()
-            .filter_map(|flag| lone_flag(flag, has_stand_in))
-            .collect();
-        plan.env = plan.env_of(name).cloned().collect();
-        plan.member_settings.clear();
-        // etcd's assertions would double the time, and a release runs without them.
-        let is_replaced = |variable: &String| {
-            ["GOMAXPROCS=", "GOGC=", "ETCD_VERIFY="]
-                .iter()
-                .any(|name| variable.starts_with(name))
-        };
-        plan.env.retain(|variable| !is_replaced(variable));
-        plan.env
-            .extend(["GOMAXPROCS=2", "GOGC=400", "GAUNTLET_STORE_SERVE_ALONE=1"].map(String::from));
-        plan
-    }
+            .any(|name| variable.starts_with(name))
+    };
+    plan.env.retain(|variable| !is_replaced(variable));
+    plan.env
+        .extend(["GOMAXPROCS=2", "GOGC=400", "GAUNTLET_STORE_SERVE_ALONE=1"].map(String::from));
+    plan
+}
 
-    async fn lone_spec(
-        &self,
-        setup: LoneSetup<'_>,
-        client: &PortLease,
-        peer: &PortLease,
-    ) -> anyhow::Result<SpawnSpec> {
-        let LoneSetup {
+async fn lone_spec(
+    cluster: &Cluster,
+    setup: LoneSetup<'_>,
+    client: &PortLease,
+    peer: &PortLease,
+) -> anyhow::Result<SpawnSpec> {
+    let LoneSetup {
+        name,
+        dir,
+        has_stand_in,
+        ..
+    } = setup;
+    let options = cluster.options();
+    let mut plan = lone_plan(&options.plan, name, has_stand_in);
+    if setup.has_defaults {
+        plan.flags.clear();
+        plan.env.clear();
+    }
+    let tls = if has_stand_in {
+        None
+    } else {
+        cluster.roster().tls()
+    };
+    let scheme = if tls.is_some() { "https" } else { "http" };
+    let members = cluster.roster().lock().await;
+    // A kept state may be that of a member which this cluster never had.
+    let member = find(&members, name).or_else(|_| find(&members, "m1"))?;
+    let initial_cluster = format!("{name}={scheme}://127.0.0.1:{}", peer.port());
+    let flags = Flags {
+        store_name: name,
+        data_dir: dir.join("data"),
+        client_port: client.port(),
+        advertised_client_port: client.port(),
+        address: Ipv4Addr::LOCALHOST,
+        peer_port: peer.port(),
+        advertised_peer_port: peer.port(),
+        initial_cluster: &initial_cluster,
+        existing: false,
+        tls,
+        plan: &plan,
+        ..cluster.host().flags(
             name,
-            dir,
-            has_stand_in,
-            ..
-        } = setup;
-        let options = &self.inner.options;
-        let mut plan = self.lone_plan(name, has_stand_in);
-        if setup.has_defaults {
-            plan.flags.clear();
-            plan.env.clear();
-        }
-        let tls = if has_stand_in {
-            None
-        } else {
-            self.inner.tls.as_ref()
-        };
-        let scheme = if tls.is_some() { "https" } else { "http" };
-        let members = self.inner.members.lock().await;
-        // A kept state may be that of a member which this cluster never had.
-        let member = find(&members, name).or_else(|_| find(&members, "m1"))?;
-        let initial_cluster = format!("{name}={scheme}://127.0.0.1:{}", peer.port());
-        let flags = Flags {
-            store_name: name,
-            data_dir: dir.join("data"),
-            client_port: client.port(),
-            advertised_client_port: client.port(),
-            address: Ipv4Addr::LOCALHOST,
-            peer_port: peer.port(),
-            advertised_peer_port: peer.port(),
-            initial_cluster: &initial_cluster,
-            existing: false,
-            tls,
-            plan: &plan,
-            ..self.flags(
-                name,
-                member,
-                options.planted.iter().filter_map(flag_of).collect(),
-            )
-        };
-        let arguments = &options.program.arguments;
-        let mut spec = SpawnSpec::new(&options.launcher, &options.program.binary, dir.join("log"));
-        spec.args
-            .extend(arguments.fill(&flags).into_iter().map(Into::into));
-        spec.envs = self.env(&flags);
-        spec.cwd = Some(if arguments.uses("data_dir") {
-            dir.to_owned()
-        } else {
-            dir.join("data")
-        });
-        Ok(spec)
-    }
+            member,
+            options.planted.iter().filter_map(flag_of).collect(),
+        )
+    };
+    let arguments = &options.program.arguments;
+    let mut spec = SpawnSpec::new(&options.launcher, &options.program.binary, dir.join("log"));
+    spec.log_filter = cluster.host().log_filter();
+    spec.args
+        .extend(arguments.fill(&flags).into_iter().map(Into::into));
+    spec.envs = cluster.host().env(&flags);
+    spec.cwd = Some(if arguments.uses("data_dir") {
+        dir.to_owned()
+    } else {
+        dir.join("data")
+    });
+    Ok(spec)
+}
 
+impl Cluster {
     /// Starts a member, which must be [ended](Self::end_alone).
     pub(crate) async fn start_alone(&self, setup: LoneSetup<'_>) -> anyhow::Result<LoneMember> {
         Ok(self.launch_alone(setup, None).await?.0)
@@ -224,7 +227,7 @@ impl Cluster {
         &self,
         setup: LoneSetup<'_>,
     ) -> anyhow::Result<(LoneMember, Option<RecordedProcess>)> {
-        let recordings = self.recordings().context("nothing is recorded")?;
+        let recordings = self.storage().recordings().context("nothing is recorded")?;
         let binary = &self.inner.options.program.binary;
         let recording = recordings
             .prepare(setup.name, binary, &setup.dir.join("data"))
@@ -248,28 +251,35 @@ impl Cluster {
         let binary = &inner.options.program.binary;
         let client = lease()?;
         let peer = lease()?;
-        let spec = self.lone_spec(setup, &client, &peer).await?;
+        let spec = lone_spec(self, setup, &client, &peer).await?;
         let started = Instant::now();
         let process = match recording {
             Some(_) => inner.spawner.spawn_recorded(spec).await?,
             None => inner.spawner.spawn_unsynced_paused(spec).await?,
         };
-        if inner.options.plan.shrink && !setup.has_defaults {
-            inner.shrinker.apply(binary, &process).await;
+        if !setup.has_defaults {
+            self.instruments().shrink(binary, &process).await;
         }
         if let Some(prepared) = recording {
             recording = Some(
-                self.record(prepared, &setup.dir.join("data"), &process, None)
+                self.storage()
+                    .record(
+                        prepared,
+                        &setup.dir.join("data"),
+                        &process,
+                        self.instruments().tracers(),
+                        None,
+                    )
                     .await?,
             );
         }
         if setup.is_probed {
-            inner.tracing.let_start(&process, binary).await;
+            self.instruments().let_start(&process, binary).await;
         } else {
             // This fails only if the process has exited.
             let _ = process.resume();
         }
-        let mut endpoint = self.endpoint_at(&client);
+        let mut endpoint = self.roster().endpoint_at(&client);
         if setup.has_stand_in {
             endpoint.tls = None;
         }
@@ -289,22 +299,7 @@ impl Cluster {
         // This fails only if the process has exited.
         let _ = member.process.kill();
         member.process.exit().await;
-        self.inner.tracing.tracers.forget(&member.process).await;
-    }
-
-    /// Closes the proxies of the stopped members, which members that run alone would keep dialling.
-    pub(crate) async fn close_proxies(&self) {
-        for name in self.inner.members.lock().await.keys() {
-            self.inner
-                .proxies
-                .iter()
-                .for_each(|proxies| proxies.remove(name));
-        }
-    }
-
-    /// The data directory of a member of the cluster.
-    pub(crate) async fn data_dir(&self, name: &str) -> Option<PathBuf> {
-        self.of(name, super::Member::data_dir).await
+        self.instruments().tracers().forget(&member.process).await;
     }
 }
 

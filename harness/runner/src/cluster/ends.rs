@@ -13,10 +13,11 @@ use failpoints::trace::{ArmId, Tracer, Tracers};
 use scenarios::plan::Act;
 use tokio::sync::{Mutex as AsyncMutex, watch};
 
-use super::damage::{self, Damage, Damages};
-use super::delays::ActiveDelays;
-use super::lifecycle::{Disruptions, Join};
-use super::{LogTail, exhaustion, logs};
+use super::host::exhaustion;
+use super::instruments::delays::ActiveDelays;
+use super::roster::lifecycle::{Disruptions, Join};
+use super::storage::damage::{self, Damage, Damages};
+use super::{LogTail, logs};
 
 /// How long a process may take to exit after it was killed. The next constant is the limit after an I/O error.
 const KILL_EXIT_LIMIT: Duration = Duration::from_secs(5);
@@ -257,7 +258,7 @@ impl InjectedFaults {
                     id,
                     tracer,
                     error,
-                } => triggered.extend(tracer.acted_between(*id).map(|(first, last)| Triggered {
+                } => triggered.extend(tracer.acted(*id).map(|(first, last)| Triggered {
                     error: error.clone(),
                     ..trigger(*how, by, first, last)
                 })),

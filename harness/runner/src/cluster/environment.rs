@@ -4,17 +4,17 @@
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use client::recorder::Recorder;
-use deploy::{Alarm, Deployment, Gateway, RunningCluster, Site, accepts_connections};
+use deploy::{Alarm, Deployment, Gateway, RunningCluster, Site};
 use futures_util::future::join_all;
 use scenarios::plan::Plan;
 use tokio::net::TcpListener;
 
-use super::lifecycle::{Lifecycle, State};
+use super::host::remote::RemoteState;
 use super::member::{Control, Member};
-use super::remote::RemoteState;
+use super::roster::lifecycle::{Lifecycle, State};
 use super::{Cluster, Program};
 use crate::system::console::errln;
 use crate::system::usage::usage;
@@ -62,7 +62,7 @@ impl Topology {
 #[derive(Clone, Default)]
 pub(crate) struct Environment {
     pub(super) site: Option<Arc<Site>>,
-    gateway: Option<Arc<Gateway>>,
+    pub(super) gateway: Option<Arc<Gateway>>,
     /// Whether the run is so long that members must purge their WAL and snapshot files.
     pub(super) purges_files: bool,
 }
@@ -114,7 +114,7 @@ impl Environment {
         }
     }
 
-    fn running_cluster(&self) -> Option<&RunningCluster> {
+    pub(super) fn running_cluster(&self) -> Option<&RunningCluster> {
         self.gateway.as_deref().map(Gateway::cluster)
     }
 
@@ -169,61 +169,20 @@ impl Environment {
 }
 
 impl Cluster {
-    /// Whether the members are controlled through the commands in a `cmd-file:` store file.
-    pub(crate) fn is_remote(&self) -> bool {
-        self.inner.environment.remote_site().is_some()
-    }
-
-    /// Whether the cluster was already running, so that it may have other writers.
-    pub(crate) fn is_shared(&self) -> bool {
-        self.inner.environment.gateway.is_some()
-    }
-
-    /// The gateway to a cluster that was already running.
-    pub(crate) fn gateway(&self) -> Option<&Arc<Gateway>> {
-        self.inner.environment.gateway.as_ref()
-    }
-
-    /// Whether the harness may request the members' Status.
-    pub(crate) fn permits_status(&self) -> bool {
-        let cluster = self.inner.environment.running_cluster();
-        cluster.is_none_or(RunningCluster::permits_status)
-    }
-
-    /// Why a running cluster has no room for more traffic, if it has none.
-    pub(crate) fn shortage(&self) -> Option<String> {
-        self.inner.environment.running_cluster()?.shortage()
-    }
-
-    /// Waits until there is a [shortage](Self::shortage).
-    pub(crate) async fn wait_for_shortage(&self) -> String {
-        match self.inner.environment.running_cluster() {
-            Some(cluster) => cluster.wait_for_shortage().await,
-            None => std::future::pending().await,
-        }
-    }
-
-    /// Exempts the run's final probes from the write budget of a running cluster.
-    pub(crate) fn end_traffic(&self) {
-        if let Some(gateway) = &self.inner.environment.gateway {
-            gateway.end_traffic();
-        }
-    }
-
     /// Starts the services, and then these members.
     pub(super) async fn start_all(&self, members: &[String]) -> anyhow::Result<()> {
-        if self.is_shared() {
-            members.iter().for_each(|name| self.announce(name));
-            return self.record_membership().await;
+        if self.host().is_shared() {
+            members.iter().for_each(|name| self.roster().announce(name));
+            return self.roster().record_membership().await;
         }
         // These commands come from the user's store file.
         let as_usage = |error: anyhow::Error| usage(format!("{error:#}"));
-        if self.is_remote() {
-            let started = join_all(members.iter().map(|name| self.start_remote(name)));
+        if self.host().is_remote() {
+            let started = join_all(members.iter().map(|name| self.host().start_remote(name)));
             let mut started = started.await.into_iter();
             return started.try_for_each(|started| started.map_err(as_usage));
         }
-        for service in self.services() {
+        for service in self.host().services() {
             self.start_service(&service).await.map_err(as_usage)?;
         }
         let have_peers = self.inner.options.program.arguments.uses("initial_cluster");
@@ -231,23 +190,8 @@ impl Cluster {
             self.spawn(name, None).await?;
             // Instances that share a database would race to create its schema.
             if index == 0 && members.len() > 1 && !have_peers {
-                self.wait_until_listening(name).await?;
+                self.host().wait_until_listening(name).await?;
             }
-        }
-        Ok(())
-    }
-
-    /// Waits until a member accepts connections or exits. The setup reports a member that does neither.
-    async fn wait_until_listening(&self, name: &str) -> anyhow::Result<()> {
-        let Some(site) = &self.inner.environment.site else {
-            return Ok(());
-        };
-        let (address, start) = (self.endpoint(name).await?.address, Instant::now());
-        while start.elapsed() < site.deployment().timeout
-            && self.is_running(name).await
-            && !accepts_connections(&address).await
-        {
-            tokio::time::sleep(POLL).await;
         }
         Ok(())
     }

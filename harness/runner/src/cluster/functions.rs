@@ -7,8 +7,8 @@ use std::time::SystemTime;
 use failpoints::symbol::{Function, SymbolError, Symbols};
 use scenarios::plan::{Action, Arm, Binding, Edge, Place, Plan, StoreKind};
 
-use super::delays::find_sites;
-use super::stages::is_etcd;
+use super::instruments::delays::find_sites;
+use super::instruments::stages::is_etcd;
 use super::{absent_location, bind};
 
 /// Maximum number of cached binaries. Each uses as much memory as the file's size.
@@ -96,7 +96,7 @@ pub fn check_faults(plan: &Plan, binary: &Path) -> Result<(), Unfit> {
             Action::RestoreOptions {
                 tool: Some(tool), ..
             } => {
-                super::restore_tool::find(tool)
+                super::storage::restore_tool::find(tool)
                     .map_err(|error| Unfit::Step(index, format!("tool: {error}")))?;
             }
             Action::Release { fault } => {

@@ -42,7 +42,7 @@ impl LogTail {
     }
 
     /// Calls `look` for each line that was completed since the last call.
-    pub fn each_line(&mut self, mut look: impl FnMut(&str)) -> anyhow::Result<()> {
+    pub(crate) fn each_line(&mut self, mut look: impl FnMut(&str)) -> anyhow::Result<()> {
         let mut chunk = [0; 16 << 10];
         loop {
             let read = self.file.read(&mut chunk)?;

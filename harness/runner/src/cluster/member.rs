@@ -1,28 +1,25 @@
 //! One member: its ports, directories and process.
 
-use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use checker::history::{Cause, FaultAction, How, ProcessEvent};
-use failpoints::disk::RuleId;
 use failpoints::ports::PortLease;
 use failpoints::process::{ExitStatus, Process};
 
 use super::Program;
-use super::clocks::MemberClock;
-use super::defects::LeftFiles;
-use super::ends::{InjectedDiskFault, InjectedFaults};
-use super::files::Alterations;
-use super::lifecycle::{Launch, Lifecycle, State};
-use super::listeners::ExtraListener;
+use super::ends::InjectedFaults;
+use super::host::remote::RemoteState;
+use super::instruments::MemberInstruments;
 use super::logs::LogPosition;
-use super::remote::RemoteState;
+use super::network::MemberLinks;
 use super::retention::Retention;
+use super::roster::lifecycle::{Launch, Lifecycle, State};
+use super::roster::listeners::ExtraListener;
 use super::services::ServiceState;
-use super::tracing::PendingArm;
+use super::storage::MemberStorage;
+use super::storage::defects::LeftFiles;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Life {
@@ -83,19 +80,7 @@ pub(super) struct Member {
     pub(super) learner: bool,
     pub(super) lifecycle: Lifecycle,
     pub(super) paused: bool,
-    pub(super) cut: bool,
-    /// Whether link faults other than `cut` separate the member from the majority.
-    pub(super) severed: bool,
-    /// Injected disk errors that can also affect the member after a restart.
-    pub(super) failing: Vec<Arc<InjectedDiskFault>>,
-    /// The bits that were flipped in the member's WAL, by file and offset.
-    pub(super) flipped: BTreeSet<(PathBuf, usize)>,
-    /// Whether the member has been started with a corrupted WAL.
-    pub(super) damaged: bool,
-    /// Whether an injected fault may have torn one of the member's disk writes.
-    pub(super) cut_short: bool,
-    /// The active `slow_fsync` faults of the member's disk, with their delays.
-    pub(super) slow_fsyncs: Vec<(RuleId, Duration)>,
+    pub(super) links: MemberLinks,
     /// The member's processes in the open segment, each with the byte offset at which its output starts in the log.
     pub(super) processes: Vec<(u64, Arc<InjectedFaults>)>,
     /// How far the log has been searched for fatal lines.
@@ -108,10 +93,8 @@ pub(super) struct Member {
     /// Whether a forced start has not served yet. Every start repeats it until then, since the member's peers are gone.
     pub(super) is_being_forced: bool,
     pub(super) lineage: Lineage,
-    pub(super) alterations: Alterations,
-    /// The faults to arm before the member's next process runs.
-    pub(super) armed_at_start: Vec<PendingArm>,
-    pub(super) clock: MemberClock,
+    pub(super) storage: MemberStorage,
+    pub(super) instruments: MemberInstruments,
     /// Held while the member's files are made sparse, when no process may write to them.
     pub(super) sparse_lock: Arc<tokio::sync::Mutex<()>>,
     pub(super) running: Option<Running>,
@@ -172,6 +155,16 @@ impl Member {
         }
     }
 
+    /// Ends the member's start or join, since it has served a request.
+    pub(super) fn mark_served(&mut self) {
+        self.lifecycle.serve();
+        self.is_being_forced = false;
+        self.set_hung(false);
+        if let Some(running) = &self.running {
+            running.injected.forget(How::Unheard);
+        }
+    }
+
     pub(super) fn is_service(&self) -> bool {
         matches!(self.control, Control::Service(_))
     }
@@ -192,16 +185,12 @@ impl Member {
     }
 
     pub(super) fn is_cut_off(&self) -> bool {
-        self.cut || self.severed
+        self.links.is_cut_off()
     }
 
     /// Tells a new process's fault list about faults that outlast a restart, such as disk errors.
     pub(super) fn begin(&mut self, injected: &InjectedFaults) {
-        self.failing.retain(|failing| !failing.is_cleared());
-        for failing in &self.failing {
-            injected.disk(failing.clone());
-        }
-        self.damaged |= !self.flipped.is_empty();
+        self.storage.begin(injected);
         // A removal may have taken effect although its step failed.
         let last_exit = self
             .running

@@ -15,8 +15,8 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::ends::InjectedFaults;
-use super::starved::Waits;
-use super::{Cluster, Inner, LogTail, find};
+use super::host::starved::Waits;
+use super::{Cluster, Inner, LogTail};
 
 const LEARNED: &str = "data-dir used by this member must be removed";
 
@@ -56,15 +56,15 @@ struct Removal {
 impl Cluster {
     /// Records that the cluster has removed a member. Its exit is awaited in the background, and stops its clients.
     pub(crate) async fn follow_removal(&self, name: &str) -> anyhow::Result<()> {
-        if !self.is_running(name).await {
+        if !self.roster().is_running(name).await {
             return self.removed(name).await;
         }
-        let log = self.log_tail(name).await?;
+        let log = self.host().log_tail(name).await?;
         let removal = self.removal_of(name, log, LEARN_LIMIT).await?;
-        let data = self.mark_removed(name).await?;
+        let data = self.roster().mark_removed(name).await?;
         let Some(mut removal) = removal else {
             // The exit of a remote member cannot be followed.
-            self.stop_clients(name);
+            self.roster().stop_clients(name);
             return Ok(());
         };
         let removals = self.inner.removals.lock();
@@ -73,7 +73,7 @@ impl Cluster {
         removals.tasks.spawn(async move {
             let followed = removal.wait_or_kill().await;
             if let Some(cluster) = removal.cluster() {
-                cluster.stop_clients(&removal.member);
+                cluster.roster().stop_clients(&removal.member);
             }
             followed?;
             // Even SIGKILL waits for a stalled fsync.
@@ -91,8 +91,8 @@ impl Cluster {
         name: &str,
     ) -> anyhow::Result<impl Future<Output = anyhow::Result<String>>> {
         self.prepare_removed(name, false).await?;
-        let log = self.log_tail(name).await?;
-        let mut whole_log = self.log_tail(name).await?;
+        let log = self.host().log_tail(name).await?;
+        let mut whole_log = self.host().log_tail(name).await?;
         self.spawn(name, None).await?;
         let removal = self.removal_of(name, log, RESTART_LEARN_LIMIT).await?;
         Ok(async move {
@@ -108,7 +108,7 @@ impl Cluster {
                     "{name} exited, since it was permanently removed from the cluster"
                 ));
             }
-            let exit = self.planned_exit(name).await;
+            let exit = self.host().planned_exit(name).await;
             Ok(exit.unwrap_or_else(|| format!("{name} exited")))
         })
     }
@@ -120,10 +120,9 @@ impl Cluster {
         log: LogTail,
         learn_limit: Duration,
     ) -> anyhow::Result<Option<Removal>> {
-        let waits = self.waits().await;
-        let members = self.inner.members.lock().await;
-        let member = find(&members, name)?;
-        let has_slow_fsync = !member.slow_fsyncs.is_empty();
+        let waits = self.host().waits().await;
+        let member = &*self.roster().member(name).await?;
+        let has_slow_fsync = member.storage.has_slow_fsync();
         Ok(member.running.as_ref().map(|running| Removal {
             cluster: Arc::downgrade(&self.inner),
             member: name.to_owned(),
@@ -154,15 +153,6 @@ impl Cluster {
         }
         Ok(())
     }
-
-    /// The fault that keeps a member from learning of its removal, if it has one.
-    async fn isolating_fault(&self, name: &str) -> anyhow::Result<Option<ExitObstacle>> {
-        if self.is_paused(name).await {
-            return Ok(Some(ExitObstacle::Paused));
-        }
-        let is_cut = self.has_cut_peer_link(name).await?;
-        Ok(is_cut.then_some(ExitObstacle::Network))
-    }
 }
 
 impl Removal {
@@ -182,8 +172,11 @@ impl Removal {
                 obstacle,
             });
             if obstacle.is_none() {
-                cluster.mark_hung(&self.member).await;
-                cluster.quit_if_hung(&self.member, "member_remove").await;
+                cluster.host().mark_hung(&self.member).await;
+                cluster
+                    .host()
+                    .quit_if_hung(&self.member, "member_remove")
+                    .await;
             }
             self.injected.record(How::Killed, "member_remove");
             // It may have exited in the meantime.
@@ -204,7 +197,7 @@ impl Removal {
         let mut last_fault = None;
         while Instant::now() < deadline {
             let fault = match self.cluster() {
-                Some(cluster) => cluster.isolating_fault(&self.member).await?,
+                Some(cluster) => isolating_fault(&cluster, &self.member).await?,
                 None => return Ok(None),
             };
             if fault.is_some() {
@@ -227,8 +220,11 @@ impl Removal {
                 return Ok(None);
             };
             // A shutdown waits for requests to peers, which then run into their timeouts.
-            had_network_fault |= cluster.has_unreachable_member().await?;
-            let operations = cluster.count_disk_operations(&self.member).await?;
+            had_network_fault |= cluster.network().has_unreachable_member().await?;
+            let operations = cluster
+                .storage()
+                .count_disk_operations(&self.member)
+                .await?;
             if operations != disk_operations || self.process.waits_for_io() {
                 (disk_operations, last_io) = (operations, Instant::now());
             }
@@ -237,6 +233,7 @@ impl Removal {
             return Ok(None);
         };
         let is_stuck = cluster
+            .storage()
             .is_stuck_in_fsync(&self.member, EXIT_LIMIT / 2)
             .await?;
         Ok(if last_fault.is_some() {
@@ -259,4 +256,13 @@ impl Removal {
             (last_io.elapsed() < EXIT_LIMIT / 2).then_some(ExitObstacle::Machine)
         })
     }
+}
+
+/// The fault that keeps a member from learning of its removal, if it has one.
+async fn isolating_fault(cluster: &Cluster, name: &str) -> anyhow::Result<Option<ExitObstacle>> {
+    if cluster.roster().is_paused(name).await {
+        return Ok(Some(ExitObstacle::Paused));
+    }
+    let is_cut = cluster.network().has_cut_peer_link(name).await?;
+    Ok(is_cut.then_some(ExitObstacle::Network))
 }

@@ -13,7 +13,6 @@ use scenarios::plan::{Action, Condition, Event, Plan, Step};
 
 use super::member::{Life, Member};
 use super::{Cluster, MEMBERS_DIR, SERVICES_DIR};
-use crate::judging::TEST_SCENARIO;
 use crate::log_lines::open_log;
 
 /// Members purge their files if the traffic is planned to last longer than this.
@@ -43,7 +42,7 @@ pub(super) struct Retention {
 
 pub(super) fn purges_files(plan: &Plan) -> bool {
     // The time of `gauntlet test` is only a timeout.
-    plan.traffic.time_ms > KEEP_ALL_MS_MAX && plan.scenario != TEST_SCENARIO
+    plan.traffic.time_ms > KEEP_ALL_MS_MAX && !plan.external_clients
 }
 
 /// Replaces the defaults that keep all files. The plan's own flags come later, and so still take precedence.
@@ -59,7 +58,7 @@ impl Cluster {
     /// Discards what only older segments needed. Called once after each boundary.
     pub(crate) async fn discard_old_files(&self, plan: &Plan, healed: bool) -> anyhow::Result<()> {
         let keeps_process = plan.steps.iter().any(searches_log);
-        let mut members = self.inner.members.lock().await;
+        let mut members = self.roster().lock().await;
         for member in members.values_mut() {
             member.trim_log(keeps_process);
             let is_gone = member.life() == Life::Removed && !member.is_running();
@@ -70,12 +69,8 @@ impl Cluster {
         *members = kept;
         drop(members);
         for (name, member) in old {
-            if let Some(proxies) = &self.inner.proxies {
-                proxies.remove(&name);
-            }
-            if let Some(disks) = &self.inner.disks {
-                disks.unmount(&name).await?;
-            }
+            self.network().remove(&name);
+            self.storage().remove(&name).await?;
             let removed = tokio::task::spawn_blocking(move || std::fs::remove_dir_all(&member.dir));
             removed
                 .await?

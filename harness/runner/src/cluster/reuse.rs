@@ -6,11 +6,11 @@
 use std::mem::swap;
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 
-use super::lifecycle::State;
 use super::member::Member;
-use super::{Cluster, find_mut};
+use super::roster::lifecycle::State;
+use super::{Cluster, find_mut, no_member};
 
 /// etcd derives a new member's ID from its peer URLs and the time in seconds, and rejects the ID of a removed member.
 const ID_RESOLUTION: Duration = Duration::from_secs(1);
@@ -19,38 +19,28 @@ impl Cluster {
     /// Waits for the removed member `old` to exit, and prepares `new` to join in its place.
     pub(crate) async fn reuse_address(&self, old: &str, new: &str) -> anyhow::Result<String> {
         ensure!(
-            self.was_removed(old).await,
+            self.roster().was_removed(old).await,
             "{old} is still a member: remove it first"
         );
         self.prepare_removed(old, false).await?;
-        if self.of(old, |member| member.existing).await == Some(true) {
+        if self.roster().of(old, |member| member.existing).await == Some(true) {
             tokio::time::sleep(ID_RESOLUTION).await;
         }
         self.await_member(new).await?;
 
-        let mut members = self.inner.members.lock().await;
+        let mut members = self.roster().lock().await;
         ensure!(
             find_mut(&mut members, new)?.lifecycle.state() == State::Planned,
             "{new} has been added already"
         );
-        let mut removed = members
-            .remove(old)
-            .with_context(|| format!("there is no member {old}"))?;
+        let mut removed = members.remove(old).ok_or_else(|| no_member(old))?;
         let joining = find_mut(&mut members, new)?;
         swap_addresses(&mut removed, joining);
         joining.store_name.clone_from(&removed.store_name);
         removed.successor = Some(new.to_owned());
-        if let Some(proxies) = &self.inner.proxies {
-            proxies.hand_over(old, new, joining.peer.port(), joining.client.port());
-        }
+        self.network().hand_over(old, new, joining);
         members.insert(old.to_owned(), removed);
         Ok(format!("{new} gets the name and addresses of {old}"))
-    }
-
-    /// Whether this is the ID of a removed member whose addresses another member has.
-    pub(crate) async fn is_replaced(&self, id: u64) -> bool {
-        let members = self.inner.members.lock().await;
-        members.values().any(|member| member.was_replaced_as(id))
     }
 }
 

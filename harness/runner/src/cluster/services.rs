@@ -10,15 +10,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use checker::history::How;
-use deploy::Descendants;
 use failpoints::network::PeerProxies;
 use failpoints::ports::PortLease;
+use failpoints::process::Descendants;
 use failpoints::process::Handle;
 
 use super::environment::{Environment, POLL, Topology};
+use super::launch::make_private;
 use super::member::{Control, Member};
-use super::processes::make_private;
-use super::{Cluster, Options, Ports, SERVICES_DIR, find, find_mut, new_member};
+use super::{Cluster, Options, Ports, SERVICES_DIR, new_member};
 use crate::system::usage::usage;
 
 /// How long a service may take to shut down at the end of a run, before it is killed.
@@ -93,31 +93,11 @@ impl Member {
 }
 
 impl Cluster {
-    /// The names of the services, in the order in which the `cmd-file:` store file lists them.
-    pub(crate) fn services(&self) -> Vec<String> {
-        let sites = self.inner.environment.site.iter();
-        let services = sites.flat_map(|site| &site.deployment().services);
-        services.map(|service| service.name.clone()).collect()
-    }
-
-    pub(crate) fn is_service(&self, name: &str) -> bool {
-        let site = self.inner.environment.site.as_ref();
-        site.is_some_and(|site| site.deployment().service(name).is_some())
-    }
-
-    /// The services that members connect to.
-    pub(crate) fn linked_services(&self) -> Vec<String> {
-        let command = &self.inner.options.program.arguments;
-        let mut services = self.services();
-        services.retain(|name| command.uses(&format!("{name}.port")));
-        services
-    }
-
     /// Starts a service, and waits until it is ready.
     pub(super) async fn start_service(&self, name: &str) -> anyhow::Result<()> {
         let site = self
-            .inner
-            .environment
+            .host()
+            .environment()
             .site
             .as_ref()
             .context("the store has no services")?;
@@ -125,10 +105,10 @@ impl Cluster {
         let service = service.with_context(|| format!("there is no service {name}"))?;
         self.reap_descendants(name).await?;
         self.spawn(name, None).await?;
-        let port = find(&*self.inner.members.lock().await, name)?.client.port();
+        let port = self.roster().member(name).await?.client.port();
         let (start, limit) = (Instant::now(), site.deployment().timeout);
         while !site.is_service_ready(service, port).await? {
-            if let Some(exit) = self.unexpected_end(name).await {
+            if let Some(exit) = self.host().unexpected_end(name).await {
                 return Err(exit.into());
             }
             if start.elapsed() > limit {
@@ -137,13 +117,12 @@ impl Cluster {
             }
             tokio::time::sleep(POLL).await;
         }
-        self.mark_served(name).await
+        self.storage().mark_served(name).await
     }
 
     /// Waits until the descendants of a service's previous process have exited.
     async fn reap_descendants(&self, name: &str) -> anyhow::Result<()> {
-        let descendants = match &mut find_mut(&mut *self.inner.members.lock().await, name)?.control
-        {
+        let descendants = match &mut self.roster().member(name).await?.control {
             Control::Service(service) => std::mem::take(&mut service.descendants),
             _ => Descendants::default(),
         };
@@ -154,11 +133,11 @@ impl Cluster {
     /// Stops the services in reverse order. They get SIGTERM, so that they can release resources such as shared memory.
     pub(super) async fn stop_services(&self) -> anyhow::Result<()> {
         const CAUSE: &str = "the end of the run";
-        for name in self.services().iter().rev() {
-            if self.is_running(name).await {
-                let process = self.plan_end(name, How::Stopped, CAUSE).await?;
+        for name in self.host().services().iter().rev() {
+            if self.roster().is_running(name).await {
+                let process = self.host().plan_end(name, How::Stopped, CAUSE).await?;
                 // Pausing lists the descendants. They could not be found after the service has exited.
-                if let Some(service) = self.inner.members.lock().await.get_mut(name) {
+                if let Some(service) = self.roster().lock().await.get_mut(name) {
                     service.set_descendants_paused(process.pid(), true);
                     service.set_descendants_paused(process.pid(), false);
                 }
@@ -168,7 +147,7 @@ impl Cluster {
                     .await
                     .is_err()
                 {
-                    let _ = self.plan_end(name, How::Killed, CAUSE).await?.kill();
+                    let _ = self.host().plan_end(name, How::Killed, CAUSE).await?.kill();
                     process.exit().await;
                 }
             }

@@ -12,18 +12,24 @@ use anyhow::Context as _;
 use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::unistd::{Whence, lseek};
+use walkdir::WalkDir;
 
 const BLOCK: usize = 64 << 10;
 
+/// The disk space of a directory and its contents. Files that cannot be read, or are removed meanwhile, do not count.
+pub fn allocated_bytes(dir: &Path) -> u64 {
+    let entries = WalkDir::new(dir).into_iter().flatten();
+    let metadata = entries.filter_map(|entry| entry.path().symlink_metadata().ok());
+    metadata.map(|metadata| metadata.blocks() * 512).sum()
+}
+
 /// Makes every file below `dir` sparse. Does nothing on a file system without holes. Fails if a file cannot be read.
 pub fn make_sparse(dir: &Path) -> anyhow::Result<()> {
-    for entry in std::fs::read_dir(dir).with_context(|| format!("cannot read {}", dir.display()))? {
-        let path = entry?.path();
-        let meta = path.symlink_metadata()?;
-        if meta.is_dir() {
-            make_sparse(&path)?;
-        } else if meta.is_file() && meta.blocks() * 512 > BLOCK as u64 {
-            punch(&path).with_context(|| format!("cannot make {} sparse", path.display()))?;
+    for entry in WalkDir::new(dir) {
+        let entry = entry.with_context(|| format!("cannot read {}", dir.display()))?;
+        let path = entry.path();
+        if entry.file_type().is_file() && path.metadata()?.blocks() * 512 > BLOCK as u64 {
+            punch(path).with_context(|| format!("cannot make {} sparse", path.display()))?;
         }
     }
     Ok(())

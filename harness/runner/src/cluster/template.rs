@@ -8,7 +8,7 @@ use install::{FlagSet, Spelling};
 use semver::Version;
 
 use super::environment::Topology;
-use super::flags::{Flags, PLACEHOLDERS};
+use super::host::flags::{Flags, PLACEHOLDERS};
 
 /// The placeholder that expands to all the flags that gauntlet would pass to etcd.
 pub(crate) const ETCD_FLAGS: &str = "{etcd_flags}";

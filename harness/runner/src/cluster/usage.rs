@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 use std::fs::{File, read_dir, read_to_string};
 use std::io::Read as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use failpoints::process::{Descendant, descendants};
-
-use super::{Cluster, find};
+use walkdir::WalkDir;
 
 /// At most this many processes, and this many files in the data directory, are read for one member.
 const PROCESSES_MAX: usize = 64;
@@ -52,28 +51,6 @@ impl ThreadId {
     /// Whether the thread is in uninterruptible sleep, which usually means that it waits for a disk.
     pub(crate) fn waits_for_io(self) -> bool {
         self.state() == Some('D')
-    }
-}
-
-impl Cluster {
-    pub(crate) async fn pid(&self, name: &str) -> Option<i32> {
-        let process = self.process(name).await?;
-        process.is_running().then(|| process.pid())
-    }
-
-    /// The path at which the harness sees a member's data directory, also on a simulated disk.
-    pub(crate) async fn visible_data_dir(&self, name: &str) -> anyhow::Result<PathBuf> {
-        match &self.inner.disks {
-            Some(disks) => Ok(disks.of(name).await?.outside()),
-            None => Ok(find(&*self.inner.members.lock().await, name)?.data_dir()),
-        }
-    }
-
-    /// The log of every member, including removed ones.
-    pub(crate) async fn log_files(&self) -> Vec<(String, PathBuf)> {
-        let members = self.inner.members.lock().await;
-        let logs = members.iter();
-        Vec::from_iter(logs.map(|(name, member)| (name.clone(), member.log())))
     }
 }
 
@@ -129,17 +106,16 @@ fn sum_over_tree(pid: i32, read: impl Fn(i32) -> Option<u64>) -> Option<u64> {
 /// Counts the files below a directory by extension. `None` if it cannot be read or has too many.
 pub(crate) fn count_files(dir: &Path) -> Option<BTreeMap<String, u64>> {
     let mut counts = BTreeMap::new();
-    let (mut dirs, mut remaining) = (vec![dir.to_owned()], FILES_MAX);
-    while let Some(dir) = dirs.pop() {
-        for entry in read_dir(dir).ok()?.flatten() {
-            remaining = remaining.checked_sub(1)?;
-            let path = entry.path();
-            if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-                dirs.push(path);
-            } else {
-                let extension = path.extension().unwrap_or_default().to_string_lossy();
-                *counts.entry(extension.into_owned()).or_default() += 1;
-            }
+    for (index, entry) in WalkDir::new(dir).min_depth(1).into_iter().enumerate() {
+        let entry = entry.ok()?;
+        if index == FILES_MAX {
+            return None;
+        }
+        if !entry.file_type().is_dir() {
+            let extension = entry.path().extension().unwrap_or_default();
+            *counts
+                .entry(extension.to_string_lossy().into_owned())
+                .or_default() += 1;
         }
     }
     Some(counts)

@@ -12,7 +12,7 @@ use anyhow::{Context as _, ensure};
 use api::pb::storagepb::Entry;
 use checker::history::archive::{Codec, EntryKind, FREE_BYTES, read_tar};
 use checker::history::{CrashStates, CrashWindow, limits};
-use checker::known::Symptom;
+use checker::known::Failure;
 use flate2::Compression;
 use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
@@ -140,7 +140,6 @@ fn unpack(archive: &Path, into: &Path) -> anyhow::Result<(Description, ClusterLo
 }
 
 /// The result of restarting a member on a kept state.
-#[doc(hidden)]
 pub enum KeptResult {
     Recovers,
     FailsAsBefore(Box<CrashStates>),
@@ -151,6 +150,7 @@ pub enum KeptResult {
 /// Restarts a member from the state in `archive`.
 pub(crate) async fn restart_kept(cluster: &Cluster, archive: &Path) -> anyhow::Result<KeptResult> {
     let recordings = cluster
+        .storage()
         .recordings()
         .context("the plan has no crash states")?;
     let scratch = recordings.scratch()?;
@@ -165,7 +165,7 @@ pub(crate) async fn restart_kept(cluster: &Cluster, archive: &Path) -> anyhow::R
                 "cannot use the run's {KEPT_STATE}: {error:#}; {advice}"
             ))
         })?;
-    cluster.close_proxies().await;
+    cluster.network().close_proxies().await;
     let restarter = Restarter::new(cluster, recordings, log, description.expectations);
     let mut window = description.window;
     let restarted = restarter
@@ -178,7 +178,7 @@ pub(crate) async fn restart_kept(cluster: &Cluster, archive: &Path) -> anyhow::R
     {
         // The original run had its control. Another symptom may be due to this machine, or to an edited archive.
         Some(StateResult::Bad(problem))
-            if Symptom::of_crash_state(&problem) == Symptom::of_crash_state(&window.problem) =>
+            if Failure::of_crash_state(&problem) == Failure::of_crash_state(&window.problem) =>
         {
             window.problem = problem
         }
@@ -186,12 +186,14 @@ pub(crate) async fn restart_kept(cluster: &Cluster, archive: &Path) -> anyhow::R
         _ => return Ok(KeptResult::Other),
     }
     window.is_kept = true;
-    let mut record = CrashStates::default();
-    record.states = 1;
-    record.restarted = 1;
-    record.ended_early =
-        "only the kept state of an earlier run was restarted; all other records are that run's"
-            .into();
+    let mut record = CrashStates {
+        states: 1,
+        restarted: 1,
+        ended_early:
+            "only the kept state of an earlier run was restarted; all other records are that run's"
+                .into(),
+        ..CrashStates::default()
+    };
     record.windows.push(window);
     Ok(KeptResult::FailsAsBefore(Box::new(record)))
 }

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use checker::history::{CrashProblem, Loss, MissingSync};
-use checker::known::Symptom;
+use checker::known::Failure;
 use checker::verdict::FindingKind;
 use failpoints::disk::{Crash, Metadata};
 use scenarios::stream::Stream;
@@ -99,7 +99,7 @@ fn explanations(timeline: &Timeline, state: State) -> Vec<State> {
 }
 
 fn has_symptom(result: &StateResult, problem: &CrashProblem) -> bool {
-    matches!(result, StateResult::Bad(found) if Symptom::of_crash_state(found) == Symptom::of_crash_state(problem))
+    matches!(result, StateResult::Bad(found) if Failure::of_crash_state(found) == Failure::of_crash_state(problem))
 }
 
 /// Finds what the crash of each window must lose, and whether the default model allows that.

@@ -109,7 +109,6 @@ const FULL_DISK_ADVICE: &str = "free some space in TMPDIR";
 
 /// Narrows the search of a run to what an earlier run has found.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub enum Focus {
     /// The state in this archive is restarted, and judged by the records beside it. The plan runs only if the state is no
     /// longer bad. The run must use the binary that left it.
@@ -117,19 +116,15 @@ pub enum Focus {
     /// Only a few states like those in this window are restarted.
     Near(Box<CrashWindow>),
     /// Only states that lack one change are restarted, for the missing syncs that are not among these.
-    #[doc(hidden)]
     SyncsOtherThan(BTreeSet<MissingSync>),
     /// A share of the states follow the operations that these functions made.
-    #[doc(hidden)]
     Functions(BTreeSet<String>),
     /// The run ends as soon as a member hangs, with goroutines that wait for locks in these functions.
-    #[doc(hidden)]
     Deadlock(Vec<String>),
 }
 
 impl Focus {
     /// The focus of a run that looks for this failure.
-    #[doc(hidden)]
     pub fn of_target(target: &Target) -> Option<Self> {
         if let Some(window) = &target.window {
             return Some(Self::Near(window.clone()));
@@ -142,19 +137,6 @@ impl Focus {
     }
 }
 
-tokio::task_local! {
-    static FOCUS: Option<Focus>;
-}
-
-/// Calls `run`, whose runs have this focus.
-pub fn with_focus<T>(focus: Option<Focus>, run: impl FnOnce() -> T) -> T {
-    FOCUS.sync_scope(focus, run)
-}
-
-pub(crate) fn focus() -> Option<Focus> {
-    FOCUS.try_with(Clone::clone).ok().flatten()
-}
-
 type Results = BTreeMap<State, StateResult>;
 type OnProgress<'a> = &'a (dyn Fn(&str) + Sync);
 
@@ -164,6 +146,7 @@ pub(crate) fn check<'a>(
     admin: &'a Admin,
     plan: &'a Plan,
     dir: &'a Path,
+    focus: Option<&'a Focus>,
     on_progress: OnProgress<'a>,
 ) -> BoxFuture<'a, anyhow::Result<()>> {
     Box::pin(async move {
@@ -171,10 +154,12 @@ pub(crate) fn check<'a>(
             return Ok(());
         }
         on_progress("crash states");
-        let mut record = CrashStates::default();
-        record.shrunk = admin.cluster().shrunk().await;
-        admin.cluster().close_proxies().await;
-        if let Err(error) = explore(admin, plan, dir, on_progress, &mut record).await {
+        let mut record = CrashStates {
+            shrunk: admin.cluster().instruments().shrunk().await,
+            ..CrashStates::default()
+        };
+        admin.cluster().network().close_proxies().await;
+        if let Err(error) = explore(admin, plan, dir, focus, on_progress, &mut record).await {
             record.inconclusive = format!("{error:#}");
             if is_disk_full(&error) {
                 record.inconclusive += &format!("; {FULL_DISK_ADVICE}");
@@ -199,11 +184,13 @@ async fn explore(
     admin: &Admin,
     plan: &Plan,
     dir: &Path,
+    focus: Option<&Focus>,
     on_progress: OnProgress<'_>,
     record: &mut CrashStates,
 ) -> anyhow::Result<()> {
     let cluster = admin.cluster();
     let recordings = cluster
+        .storage()
         .recordings()
         .context("the store does not keep its data in its members' directories on this machine")?;
     admin.recorder().flush().await?;
@@ -211,7 +198,7 @@ async fn explore(
     let mut reader = Reader::new(plan, recordings, history, admin.recorder().clock());
     let mut final_dirs = BTreeMap::new();
     for process in recordings.processes() {
-        let data = cluster.data_dir(&process.member).await;
+        let data = cluster.roster().data_dir(&process.member).await;
         final_dirs.insert(process.member, data);
     }
     let log = recordings
@@ -241,7 +228,15 @@ async fn explore(
     let expectations = block_in_place(|| reader.timeline.history.expectations(is_etcd));
     let restarter = Restarter::new(cluster, recordings, log, expectations);
     let mut results = Results::new();
-    let searched = search(&restarter, &mut reader, plan, &mut results, on_progress).await;
+    let searched = search(
+        &restarter,
+        &mut reader,
+        plan,
+        focus,
+        &mut results,
+        on_progress,
+    )
+    .await;
     record.was_interrupted = restarter.was_interrupted();
     count(&reader.timeline, &results, record);
     let timeline = &mut reader.timeline;
@@ -268,21 +263,19 @@ async fn search(
     restarter: &Restarter<'_>,
     reader: &mut Reader<'_>,
     plan: &Plan,
+    focus: Option<&Focus>,
     results: &mut Results,
     on_progress: OnProgress<'_>,
 ) -> anyhow::Result<()> {
-    let stream = &mut Stream::new(plan.seed.parse().unwrap_or_default(), "crash states");
+    let stream = &mut Stream::new(plan.seed, "crash states");
     let timeline = &reader.timeline;
-    let focused = match focus() {
+    let focused = match focus {
         Some(Focus::Near(window)) if window.first_crash.is_none() => {
-            Some(sample::near(timeline, &window, NEAR_STATES, stream))
+            Some(sample::near(timeline, window, NEAR_STATES, stream))
         }
-        Some(Focus::SyncsOtherThan(known)) => Some(losses::choose(
-            timeline,
-            &known,
-            MISSING_SYNC_STATES,
-            stream,
-        )),
+        Some(Focus::SyncsOtherThan(known)) => {
+            Some(losses::choose(timeline, known, MISSING_SYNC_STATES, stream))
+        }
         _ => None,
     };
     let suspects = commits::suspects(&timeline.commits);
@@ -297,9 +290,9 @@ async fn search(
     }
     let budget = plan.cluster.crash_states as usize;
     let later = budget / SECOND_CRASH_SHARE;
-    let aimed = match focus() {
+    let aimed = match focus {
         Some(Focus::Functions(functions)) => {
-            sample::within(timeline, &functions, budget / FUNCTIONS_SHARE, stream)
+            sample::within(timeline, functions, budget / FUNCTIONS_SHARE, stream)
         }
         _ => Vec::new(),
     };

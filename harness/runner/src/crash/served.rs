@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use anyhow::bail;
 use api::pb::storagepb::Lease;
+use checker::history::words::{self, Detail};
 use checker::history::{
-    AccountsRequest, Bytes, ClusterRequest, CrashProblem, CrashQuery, ErrorOrigin, KeyValue,
-    MaintenanceRequest, Outcome, RangeRequest, RangeResponse, Request, Response,
+    CrashProblem, CrashQuery, ErrorOrigin, KeyValue, Outcome, RangeResponse, Request, Response,
 };
 use checker::verdict::FindingKind;
 use client::rpc::{Credentials, Session};
@@ -16,9 +16,11 @@ use failpoints::fnv1a;
 use futures_util::future::try_join_all;
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 use super::queries::{self, Query};
 use super::restart::{LIMIT, problem};
+use crate::workload::member_state::{MemberState, Part, StateReader, all_keys};
 
 /// The keys that are compared one by one. etcd's hash covers the others.
 const KEYS_MAX: usize = 100;
@@ -26,10 +28,9 @@ const KEYS_MAX: usize = 100;
 /// etcd raises a lease's TTL to 1.5 election timeouts, and a restarted member's timeout is longer than the cluster's.
 const TTL_MIN: i64 = (crate::cluster::ETCD_TIMING.1 * 3 / 2_000).cast_signed();
 
-/// The parts of a member's state, in the order in which differences are reported.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Part {
+/// The fields of findings, in the order in which differences are reported.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Field {
     Compaction,
     Keys,
     Leases,
@@ -39,11 +40,27 @@ enum Part {
     History,
 }
 
+impl Field {
+    fn of(part: &Part, name: &str) -> Self {
+        match part {
+            Part::Hash if name == COMPACTED_REVISION => Self::Compaction,
+            Part::Keys => Self::Keys,
+            Part::Leases | Part::Lease(_) => Self::Leases,
+            Part::AuthStatus | Part::Users | Part::User(_) | Part::Roles | Part::Role(_) => {
+                Self::Accounts
+            }
+            Part::Alarms => Self::Alarms,
+            Part::Members => Self::Members,
+            Part::Hash | Part::KeysAt(_) => Self::History,
+        }
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Served {
     revision: i64,
-    /// A description of each thing by its name.
-    parts: BTreeMap<Part, BTreeMap<String, String>>,
+    /// Each part is an object, with a description of each thing by its name.
+    parts: MemberState,
     /// The queries that show each thing, by its name. They take much memory, so they are listed only on request.
     #[serde(skip)]
     queries: Option<BTreeMap<String, Vec<Query>>>,
@@ -52,26 +69,12 @@ pub(super) struct Served {
 /// The name of the revision among the queries.
 const REVISION: &str = "the revision";
 
-pub(super) fn all_keys(revision: i64, limit: usize, serializable: bool) -> Request {
-    let (key, range_end) = (Bytes::from("\0"), Bytes::from("\0"));
-    Request::Range(RangeRequest {
-        key,
-        range_end,
-        revision,
-        limit: limit as i64,
-        serializable,
-        ..RangeRequest::default()
-    })
-}
+const COMPACTED_REVISION: &str = "the compacted revision";
 
 /// Logs in as root. Returns the error's message, as for a store without auth.
 pub(super) async fn log_in(session: &mut Session, limit: Duration) -> Option<String> {
     session.forget_token();
-    let request = Request::Authenticate {
-        user: "root".into(),
-        password: Credentials::of("root").password_name(),
-    };
-    match session.call(&request, limit).await {
+    match session.call(&Credentials::of("root").login(), limit).await {
         Outcome::Ok { .. } => None,
         Outcome::Error { message, .. } => Some(message),
     }
@@ -120,35 +123,49 @@ fn digest<'a>(kvs: impl Iterator<Item = &'a KeyValue>) -> String {
     format!("{count} keys with the hash {hash:x}")
 }
 
+/// The description of each thing in a response, by its name.
+struct Things<'a> {
+    described: serde_json::Map<String, Value>,
+    queries: Option<&'a mut BTreeMap<String, Vec<Query>>>,
+}
+
+impl Things<'_> {
+    fn add(&mut self, name: impl Into<String>, value: impl ToString) {
+        self.described.insert(name.into(), value.to_string().into());
+    }
+
+    /// Adds a thing that etcdctl can show.
+    fn add_shown(
+        &mut self,
+        name: &str,
+        value: impl ToString,
+        queries: impl FnOnce() -> Vec<Query>,
+    ) {
+        self.add(name, value);
+        if let Some(listed) = &mut self.queries {
+            listed.insert(name.into(), queries());
+        }
+    }
+}
+
+/// Keys are read from the member's own state, and only the first ones.
+fn request_for(part: &Part) -> Request {
+    match *part {
+        Part::Keys => all_keys(0, KEYS_MAX, true),
+        Part::KeysAt(revision) => all_keys(revision, KEYS_MAX, true),
+        _ => part.request(),
+    }
+}
+
 impl Served {
     pub(super) fn of_digest<'a>(revision: i64, kvs: impl Iterator<Item = &'a KeyValue>) -> Self {
         let mut served = Self {
             revision,
             ..Self::default()
         };
-        served.add(Part::Keys, "the content", digest(kvs));
+        let content = json!({"the content": digest(kvs)});
+        served.parts.insert(Part::Keys, content);
         served
-    }
-
-    fn add(&mut self, part: Part, name: impl Into<String>, value: impl ToString) {
-        self.parts
-            .entry(part)
-            .or_default()
-            .insert(name.into(), value.to_string());
-    }
-
-    /// Adds a thing that etcdctl can show.
-    fn add_shown(
-        &mut self,
-        part: Part,
-        name: &str,
-        value: impl ToString,
-        queries: impl FnOnce() -> Vec<Query>,
-    ) {
-        self.add(part, name, value);
-        if let Some(listed) = &mut self.queries {
-            listed.insert(name.into(), queries());
-        }
     }
 
     /// Reads the state of the etcd member `id`, whose data directory is `data`. `was_learner` says that it is a voter only
@@ -173,130 +190,99 @@ impl Served {
         )
         .await?;
         let is_at_rest = barrier.is_err_and(|message| message.contains("has been compacted"));
-        let mut requests = vec![
-            (Part::Keys, all_keys(0, KEYS_MAX, true)),
-            (Part::Leases, Request::LeaseList),
-            (Part::Accounts, Request::Accounts(AccountsRequest::Status)),
-            (Part::Accounts, Request::Accounts(AccountsRequest::Users)),
-            (Part::Accounts, Request::Accounts(AccountsRequest::Roles)),
-            (
-                Part::Alarms,
-                Request::Maintenance(MaintenanceRequest::AlarmList),
-            ),
-            (
-                Part::Members,
-                Request::Cluster(ClusterRequest::List {
-                    linearizable: false,
-                }),
-            ),
-        ];
-        requests.extend(is_at_rest.then_some((
-            Part::History,
-            Request::Maintenance(MaintenanceRequest::HashKv { revision: 0 }),
-        )));
-        while !requests.is_empty() {
-            let responses = try_join_all(
-                requests
-                    .iter()
-                    .map(|(_, request)| ask(session, request.clone())),
-            )
-            .await?;
-            for ((part, request), response) in
-                std::mem::take(&mut requests).into_iter().zip(responses)
-            {
-                let name = checker::history::words::request(
-                    &request,
-                    checker::history::words::Detail::SHORT,
-                );
-                match response {
-                    Ok(response) => requests.extend(served.add_response(
-                        part,
-                        (&request, name),
-                        response,
-                        (id, was_learner),
-                    )),
-                    Err(message) => served.add(part, format!("the response to {name:?}"), message),
+        let mut reader = StateReader::default();
+        loop {
+            let mut parts: Vec<_> = reader.by_ref().collect();
+            // A follower does not serve the TTL of a lease, so that is read from its database.
+            parts.retain(|part| !matches!(part, Part::Lease(_)));
+            parts.retain(|part| is_at_rest || *part != Part::Hash);
+            if parts.is_empty() {
+                break;
+            }
+            let requests = parts.iter().map(|part| ask(session, request_for(part)));
+            let responses = try_join_all(requests).await?;
+            for (part, mut response) in parts.into_iter().zip(responses) {
+                let compared = served.describe_response(&part, &response, id, was_learner);
+                if let Ok(Response::Accounts { listed, .. }) = &mut response {
+                    listed.truncate(KEYS_MAX);
                 }
+                reader.add(part, response.as_ref().ok(), compared);
             }
         }
-        // A follower does not serve the TTL of a lease.
+        served.parts = reader.finish();
         for row in is_at_rest.then(|| lease_rows(data)).into_iter().flatten() {
-            served.add(
-                Part::Leases,
-                format!("the TTL of lease {:x}", row.id),
-                format!(
-                    "{} s, of which {} s at its last checkpoint",
-                    row.ttl.max(TTL_MIN),
-                    row.remaining_ttl
-                ),
+            let name = format!("the TTL of lease {:x}", row.id);
+            let ttl = format!(
+                "{} s, of which {} s at its last checkpoint",
+                row.ttl.max(TTL_MIN),
+                row.remaining_ttl
             );
+            served.parts.insert(Part::Lease(row.id), json!({name: ttl}));
         }
         Ok(served)
     }
 
-    /// Adds a response, and returns the requests that it leads to.
-    fn add_response(
+    /// Returns what is compared of a response or an error. Also notes the revision and the queries.
+    fn describe_response(
         &mut self,
-        part: Part,
-        (request, name): (&Request, String),
-        response: Response,
-        (id, was_learner): (u64, bool),
-    ) -> Vec<(Part, Request)> {
+        part: &Part,
+        response: &Result<Response, String>,
+        id: u64,
+        was_learner: bool,
+    ) -> Value {
+        let request = request_for(part);
+        let name = format!(
+            "the response to {:?}",
+            words::request(&request, Detail::SHORT)
+        );
+        let mut things = Things {
+            described: serde_json::Map::new(),
+            queries: self.queries.as_mut(),
+        };
         match response {
-            Response::Range(RangeResponse {
+            Err(message) => things.add(name, message),
+            Ok(Response::Range(RangeResponse {
                 header, kvs, count, ..
-            }) if part == Part::Keys => {
+            })) if *part == Part::Keys => {
                 self.revision = header.revision;
-                self.add_shown(part, REVISION, header.revision, || {
+                things.add_shown(REVISION, header.revision, || {
                     queries::of_range("Revision", header.revision)
                 });
-                self.add_shown(part, "the number of keys", count, || {
+                things.add_shown("the number of keys", count, || {
                     queries::of_range("Count", count)
                 });
-                for kv in &kvs {
-                    self.add_shown(part, &format!("key {}", kv.key), describe(kv), || {
+                for kv in kvs {
+                    things.add_shown(&format!("key {}", kv.key), describe(kv), || {
                         queries::of_key(kv)
                     });
                 }
             }
-            Response::Range(range) => self.add(
-                part,
-                format!("the response to {name:?}"),
-                digest(range.kvs.iter()),
-            ),
-            Response::HashKv(hash) => {
-                self.add_shown(
-                    Part::Compaction,
-                    "the compacted revision",
-                    hash.compact_revision.max(0),
-                    || queries::of_hash("compact_revision", hash.compact_revision),
-                );
-                self.add_shown(
-                    part,
+            Ok(Response::Range(range)) => things.add(name, digest(range.kvs.iter())),
+            Ok(Response::HashKv(hash)) => {
+                things.add_shown(COMPACTED_REVISION, hash.compact_revision.max(0), || {
+                    queries::of_hash("compact_revision", hash.compact_revision)
+                });
+                things.add_shown(
                     "the hash of all revisions",
                     format!("{:x}", hash.hash),
                     || queries::of_hash("hash", hash.hash),
                 );
-                let oldest = hash.compact_revision.max(1);
-                return [oldest, oldest.midpoint(hash.header.revision)]
-                    .map(|revision| (part, all_keys(revision, KEYS_MAX, true)))
-                    .into();
             }
-            Response::Leases { leases, .. } => {
-                for lease in &leases {
-                    self.add_shown(part, &format!("lease {lease}"), "present", || {
+            Ok(Response::Leases { leases, .. }) => {
+                for lease in leases {
+                    things.add_shown(&format!("lease {lease}"), "present", || {
                         queries::of_lease(lease)
                     });
                 }
             }
-            Response::Alarms { alarms, .. } => {
-                for alarm in &alarms {
-                    self.add_shown(part, &format!("the alarm {alarm}"), "active", || {
+            Ok(Response::Alarms { alarms, .. }) => {
+                for alarm in alarms {
+                    things.add_shown(&format!("the alarm {alarm}"), "active", || {
                         queries::of_alarm(alarm)
                     });
                 }
             }
-            Response::Cluster { members, .. } => {
+            Ok(Response::Cluster { members, .. }) => {
                 for member in members {
                     let role = if member.learner || member.id == id && was_learner {
                         "learner"
@@ -308,11 +294,10 @@ impl Served {
                         format!(
                             ", named {:?}, with clients at {:?}",
                             member.name,
-                            member.client_urls.unwrap_or_default()
+                            member.client_urls.as_deref().unwrap_or_default()
                         )
                     });
-                    self.add(
-                        part,
+                    things.add(
                         format!("member {:x}", member.id),
                         format!(
                             "a {role} at {:?}{}",
@@ -322,38 +307,21 @@ impl Served {
                     );
                 }
             }
-            Response::Accounts {
+            Ok(Response::Accounts {
                 listed,
                 auth_revision,
                 ..
-            } => {
+            }) => {
                 let revision =
                     auth_revision.map(|revision| format!(" at auth revision {revision}"));
-                self.add_shown(
-                    part,
-                    &format!("the response to {name:?}"),
-                    format!("{listed:?}{}", revision.unwrap_or_default()),
-                    || queries::of_accounts(request, &listed, auth_revision),
-                );
-                let details = listed
-                    .into_iter()
-                    .take(KEYS_MAX)
-                    .filter_map(|name| match request {
-                        Request::Accounts(AccountsRequest::Users) => {
-                            Some(AccountsRequest::User { user: name })
-                        }
-                        Request::Accounts(AccountsRequest::Roles) => {
-                            Some(AccountsRequest::Role { role: name })
-                        }
-                        _ => None,
-                    });
-                return details
-                    .map(|request| (part, Request::Accounts(request)))
-                    .collect();
+                let value = format!("{listed:?}{}", revision.unwrap_or_default());
+                things.add_shown(&name, value, || {
+                    queries::of_accounts(&request, listed, *auth_revision)
+                });
             }
-            _ => {}
+            Ok(_) => {}
         }
-        Vec::new()
+        things.described.into()
     }
 
     /// The first difference from the expected state. `at` says where in the cluster's history both are.
@@ -373,12 +341,12 @@ impl Served {
                 ),
             );
         }
-        let (part, name) = self.first_difference(expected)?;
-        let values = [self, expected].map(|served| served.get(part, name).unwrap_or("absent"));
+        let (field, name, part) = self.first_difference(expected)?;
+        let values = [self, expected].map(|served| served.get(&part, &name).unwrap_or("absent"));
         let brief = values.map(without_details);
         let [own, other] = if brief[0] == brief[1] { values } else { brief };
         wrong(
-            &format!("{part:?}").to_lowercase(),
+            &format!("{field:?}").to_lowercase(),
             format!(
                 "{at}, {name} is {own} on the restarted member, and was {other} in the cluster."
             ),
@@ -390,28 +358,36 @@ impl Served {
         let name = if self.revision == expected.revision {
             self.first_difference(expected)?.1
         } else {
-            REVISION
+            REVISION.to_owned()
         };
         let [wrong, right] = [self, expected].map(|served| {
             let listed = served
                 .queries
                 .as_ref()
-                .and_then(|queries| queries.get(name));
+                .and_then(|queries| queries.get(&name));
             listed.map_or(&[][..], Vec::as_slice)
         });
         queries::first_difference(wrong, right)
     }
 
-    fn get(&self, part: Part, name: &str) -> Option<&str> {
-        Some(self.parts.get(&part)?.get(name)?)
+    fn get(&self, part: &Part, name: &str) -> Option<&str> {
+        self.parts.get(part)?[name].as_str()
     }
 
-    fn first_difference<'a>(&'a self, other: &'a Self) -> Option<(Part, &'a str)> {
-        let parts = self.parts.iter().chain(&other.parts);
-        parts
-            .flat_map(|(part, items)| items.keys().map(|name| (*part, name.as_str())))
-            .filter(|(part, name)| self.get(*part, name) != other.get(*part, name))
-            .min()
+    /// The differing thing that is reported: its field, its name and its part.
+    fn first_difference(&self, other: &Self) -> Option<(Field, String, Part)> {
+        let mut things = Vec::new();
+        for found in self.parts.diff(&other.parts) {
+            // If only one member has a part, all things in it differ.
+            let names = match found.one.as_object().or(found.other.as_object()) {
+                Some(whole) => whole.keys().cloned().collect(),
+                None => vec![found.field],
+            };
+            for name in names {
+                things.push((Field::of(&found.part, &name), name, found.part.clone()));
+            }
+        }
+        things.into_iter().min()
     }
 }
 
@@ -518,9 +494,9 @@ mod tests {
                 revision,
                 ..Served::default()
             };
-            items
-                .iter()
-                .for_each(|(part, name)| served.add(*part, *name, "present"));
+            for (part, name) in items {
+                served.parts.insert(part.clone(), json!({*name: "present"}));
+            }
             served
         };
         let expected = served(5, &[(Part::Leases, "lease 1")]);
@@ -531,7 +507,7 @@ mod tests {
         assert_eq!(field(expected.clone()), None);
         assert_eq!(field(served(6, &[])).unwrap(), "ahead");
         assert_eq!(
-            field(served(5, &[(Part::History, "the hash")])).unwrap(),
+            field(served(5, &[(Part::Hash, "the hash")])).unwrap(),
             "leases"
         );
         assert_eq!(
@@ -542,5 +518,27 @@ mod tests {
             .unwrap(),
             "alarms"
         );
+    }
+
+    #[test]
+    fn a_state_of_an_earlier_release_is_read() {
+        let stored = r#"{"revision":3,"parts":{"keys":{"the content":"0 keys with the hash 0"}}}"#;
+        let served = Served::of_digest(3, [].iter());
+        assert_eq!(serde_json::from_str::<Served>(stored).unwrap(), served);
+        assert_eq!(serde_json::to_string(&served).unwrap(), stored);
+    }
+
+    #[test]
+    fn the_compacted_revision_is_reported_before_keys() {
+        let served = |value: &str| {
+            let mut served = Served::default();
+            served.parts.insert(Part::Keys, json!({"key a": value}));
+            served
+                .parts
+                .insert(Part::Hash, json!({COMPACTED_REVISION: value}));
+            served
+        };
+        let problem = served("1").compare(&served("2"), "At index 9").unwrap();
+        assert_eq!(problem.field, "compaction");
     }
 }

@@ -73,8 +73,10 @@ pub(super) struct Reliance {
 }
 
 pub(super) fn pattern(path: &Path) -> String {
-    let mut operation = FileOperation::default();
-    operation.path = path.to_string_lossy().into_owned();
+    let operation = FileOperation {
+        path: path.to_string_lossy().into_owned(),
+        ..FileOperation::default()
+    };
     operation.path_pattern()
 }
 

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use checker::history::{CrashProblem, CrashStates, CrashStrip, CrashWindow, FileOperation, Loss};
-use checker::known::Symptom;
+use checker::known::Failure;
 use checker::verdict::FindingKind;
 use failpoints::disk::Crash;
 use failpoints::fnv1a;
@@ -86,7 +86,7 @@ fn find<'a>(timeline: &Timeline, results: &'a Results) -> Vec<Window<'a>> {
         };
         let same = open.iter().position(|(index, _)| {
             let window = &windows[*index];
-            Symptom::of_crash_state(window.problem) == Symptom::of_crash_state(problem)
+            Failure::of_crash_state(window.problem) == Failure::of_crash_state(problem)
                 && lost_kind(timeline, window.bad[0]) == lost_kind(timeline, *state)
         });
         let position = same.unwrap_or_else(|| {
@@ -153,7 +153,7 @@ pub(super) fn states_at_edges(timeline: &Timeline, results: &Results) -> Vec<Sta
     let firsts = find(timeline, results)
         .into_iter()
         .filter(|window| lost_kind(timeline, window.bad[0]).is_none())
-        .filter(|window| symptoms.insert(Symptom::of_crash_state(window.problem)));
+        .filter(|window| symptoms.insert(Failure::of_crash_state(window.problem)));
     let gaps = firsts
         .take(NARROWED_MAX)
         .flat_map(|window| window.gaps(timeline, results))
@@ -233,8 +233,8 @@ pub(super) fn describe(
     windows.retain(|window| {
         !broken.iter().any(|broken| {
             broken.state.process == window.bad[0].process
-                && Symptom::of_crash_state(&broken.problem)
-                    == Symptom::of_crash_state(window.problem)
+                && Failure::of_crash_state(&broken.problem)
+                    == Failure::of_crash_state(window.problem)
         })
     });
     let of_restarts = windows.into_iter().map(|window| (window, None));
@@ -250,7 +250,7 @@ pub(super) fn describe(
     let mut symptoms = BTreeSet::new();
     let mut all = Vec::from_iter(of_promises.chain(of_restarts).map(|(window, broken)| {
         let cause = (
-            Symptom::of_crash_state(window.problem),
+            Failure::of_crash_state(window.problem),
             lost_kind(timeline, window.bad[0]),
         );
         (!symptoms.insert(cause), window, broken)
@@ -274,9 +274,11 @@ pub(super) fn describe(
             .copied()
             .min_by_key(|state| state.crash)
             .unwrap_or(first);
-        let mut described = CrashWindow::default();
-        described.member = timeline.member(first).to_owned();
-        described.steps_before = timeline.steps_before(first) as u64;
+        let mut described = CrashWindow {
+            member: timeline.member(first).to_owned(),
+            steps_before: timeline.steps_before(first) as u64,
+            ..CrashWindow::default()
+        };
         let has_one_voter = timeline
             .history
             .voters
@@ -345,17 +347,19 @@ fn describe_nearest_wal_write(timeline: &Timeline, state: State) -> String {
 fn at_operation(timeline: &Timeline, state: State, problem: CrashProblem) -> Described {
     let mut operation = timeline.describe(state.process, state.operation);
     operation.is_bad = Some(true);
-    let mut window = CrashWindow::default();
-    window.member = timeline.member(state).to_owned();
-    window.problem = problem;
-    window.crashes = vec![state.crash.name().to_owned()];
-    window.bad_states = 1;
-    window.steps_before = timeline.steps_before(state) as u64;
-    window.first = operation.clone();
-    window.last = operation.clone();
-    window.example = Some(operation);
-    window.is_exact = true;
-    window.first_crash = describe_first_crash(timeline, state.process);
+    let window = CrashWindow {
+        member: timeline.member(state).to_owned(),
+        problem,
+        crashes: vec![state.crash.name().to_owned()],
+        bad_states: 1,
+        steps_before: timeline.steps_before(state) as u64,
+        first: operation.clone(),
+        last: operation.clone(),
+        example: Some(operation),
+        is_exact: true,
+        first_crash: describe_first_crash(timeline, state.process),
+        ..CrashWindow::default()
+    };
     Described {
         window,
         example: state,

@@ -8,14 +8,16 @@ use checker::run::{About, Conformance, Recorded};
 use failpoints::disk::Effect;
 use failpoints::trace::Act;
 use scenarios::bugs::is_newer_than_known;
-use scenarios::plan::{Action, Plan, StoreKind, StorePin};
+use scenarios::plan::{Action, Omission, Plan, StoreKind, StorePin};
 use scenarios::stores::flags::FEATURE_GATES;
 use scenarios::stores::{Feature, lacks};
 use semver::Version;
 
 pub(super) fn of(plan: &Plan) -> Conformance {
-    let mut conformance = Conformance::default();
-    conformance.areas = plan.store.conforming_areas().to_vec();
+    let mut conformance = Conformance {
+        areas: plan.store.conforming_areas().to_vec(),
+        ..Conformance::default()
+    };
     if plan.store.kind == StoreKind::Etcd {
         conformance.release.clone_from(&plan.store.version);
     }
@@ -72,7 +74,7 @@ fn passed_flags<'a>(plan: &Plan, flags: impl Iterator<Item = &'a String>) -> Vec
     if command.is_some_and(|command| !command.contains("{etcd_flags}")) {
         return Vec::new();
     }
-    let left_out = plan.left_out();
+    let left_out = plan.omissions(Omission::Part);
     let passed = flags.filter(|flag| !left_out.contains(&flag.as_str()));
     passed.cloned().collect()
 }
@@ -90,7 +92,7 @@ pub(super) fn about(plan: &Plan, recorded: &Recorded) -> About {
         undelaying: undelaying(plan, recorded),
         clients: !plan.traffic.clients.is_empty(),
         partial: lacks(plan, Feature::Details),
-        differences: dialect::differences(plan),
+        differences: crate::dialect::differences(plan),
         tls: plan.cluster.tls,
         releases: Vec::new(),
     };

@@ -207,7 +207,7 @@ mod tests {
     #[test]
     fn every_second_member_of_a_mixed_hunt_restarts_with_the_second_store() {
         let mut plan = plan("");
-        plan.title = Plan::HUNT_TITLE.into();
+        plan.origin = scenarios::plan::PlanOrigin::Hunt;
         let starts = ["m1", "m2", "m3", "m2", "m1", "m2"];
         assert_eq!(minors(&plan, &starts, json!([])), "666767");
     }

@@ -5,10 +5,10 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use checker::history::{ObservationRecord, read_text};
+use checker::measure::limits::Settings;
+use checker::measure::{Measurements, Totals};
 use checker::run::Run;
 use checker::verdict::{CheckReport, Guarantee};
-use measure::limits::Settings;
-use measure::{Measurements, Totals};
 use scenarios::plan::{Plan, StoreKind, StorePin};
 
 use crate::system::output::{self, OutputKind};
@@ -62,5 +62,5 @@ pub(super) fn check_limits(plan: &Plan, run: &Run<'_>, earlier: &Totals) -> Opti
         || !run.unchecked_steps().is_empty()
         || plan.tests.contains(&Guarantee::Limits)
         || records.any(|record| matches!(record, ObservationRecord::Expectation(_)));
-    applies.then(|| measure::limits::check_after(run, &limit_settings(plan), earlier))
+    applies.then(|| checker::measure::limits::check(run, &limit_settings(plan), earlier))
 }

@@ -22,16 +22,15 @@ pub(crate) mod command;
 mod conformance;
 pub mod expiry;
 mod known_bugs;
+mod known_file;
 pub mod measurements;
 mod member_files;
 mod raft_states;
 mod results;
-pub(crate) mod sealed;
-#[doc(hidden)]
+pub mod sealed;
 pub mod search;
 mod segment;
 mod story;
-mod symptoms;
 mod target;
 mod test_record;
 mod wal;
@@ -47,33 +46,27 @@ use checker::known::fixed;
 use checker::linearizable;
 use checker::run::{ApiArea, Run};
 use checker::verdict::{Finding, FindingKind, Guarantee, Judgement};
-use measure::Measurements;
 use reports::Story;
 use scenarios::bugs;
 use scenarios::plan::Plan;
 use serde::de::DeserializeOwned;
 use tracing::debug;
 
+pub use self::known_file::use_known_file;
 pub(crate) use self::member_files::{blocked_functions, member_dirs};
 pub use self::results::Judged;
 use self::search::SearchTimer;
 pub use self::segment::Sealed;
 use self::segment::Segment;
 pub(crate) use self::segment::judge_sealed;
-pub use self::symptoms::{Symptoms, has_served};
-#[doc(hidden)]
 pub use self::target::{TARGET, read_target, write_target};
-pub use self::test_record::{
-    TEST_RECORD, TEST_SCENARIO, TEST_TITLE, read_test_record, write_test_record,
-};
-#[doc(hidden)]
+pub use self::test_record::{TEST_RECORD, read_test_record, write_test_record};
 pub use self::wal::WAL_ENTRIES;
 use crate::BUILD;
 use crate::system::usage::usage;
 
 /// The records of a run directory or archive. Of a long run, these are the records of the segment that decides its
 /// verdict.
-#[non_exhaustive]
 pub struct StoredRun<'a> {
     dir: &'a Path,
     folder: Folder<'a>,
@@ -89,7 +82,6 @@ impl<'a> StoredRun<'a> {
     }
 
     /// Like [`Self::read`], with another time limit for the search in each segment.
-    #[doc(hidden)]
     pub fn read_with_timeout(
         dir: &'a Path,
         folder: Folder<'a>,
@@ -133,26 +125,10 @@ impl<'a> StoredRun<'a> {
 
 /// Checks a run directory, and returns the verdict with its summary.
 pub fn judge(dir: &Path) -> anyhow::Result<(Judgement, Story)> {
-    judge_in(dir, Folder::Dir(dir))
-}
-
-/// Like [`judge`], but reads the files from `folder`.
-pub fn judge_in(dir: &Path, folder: Folder<'_>) -> anyhow::Result<(Judgement, Story)> {
-    let stored = StoredRun::read(dir, folder, Sealed::Rechecked)?;
+    let stored = StoredRun::read(dir, Folder::Dir(dir), Sealed::Rechecked)?;
     let judged = stored.judge()?;
     let story = judged.story()?;
     Ok((judged.judgement, story))
-}
-
-/// Like [`judge_in`], but returns the run's measurements in place of the summary.
-pub fn judge_and_measure(
-    dir: &Path,
-    folder: Folder<'_>,
-) -> anyhow::Result<(Judgement, Measurements)> {
-    let stored = StoredRun::read(dir, folder, Sealed::Rechecked)?;
-    let judged = stored.judge()?;
-    let measurements = judged.measurements();
-    Ok((judged.judgement, measurements))
 }
 
 /// Like [`judge`], and also writes the result files with [`Judged::write`].
@@ -206,7 +182,6 @@ pub fn write_report(dir: &Path, judgement: &Judgement) -> anyhow::Result<Story> 
 }
 
 /// Like [`write_report`], but writes nothing.
-#[doc(hidden)]
 pub fn summarize(dir: &Path, judgement: &Judgement) -> anyhow::Result<Story> {
     StoredRun::as_stored(dir)?.with_verdict(judgement)?.story()
 }
@@ -274,8 +249,8 @@ fn judge_records(segment: &Segment, run: &mut Run<'_>, seen: Evidence) -> Judgem
     let steps_max = if plan.is_hunt() {
         // Hunt sequences are short. A longer search means a store so broken that other checks report it too.
         HUNT_STEPS_MAX
-    } else if test_record::is_test(plan, run.recorded) {
-        harm::search_steps_max(run)
+    } else if test_record::is_test(run.recorded) {
+        checker::harm::search_steps_max(run)
     } else {
         usual.steps_max
     };

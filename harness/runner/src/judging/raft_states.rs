@@ -27,10 +27,9 @@ impl Member {
         let mut view = database
             .and_then(|database| Membership::read(&database))
             .unwrap_or_default();
-        wal.changes
-            .iter()
-            .filter(|entry| entry.index <= wal.commit)
-            .for_each(|entry| view.apply(entry));
+        for entry in wal.changes.iter().filter(|entry| entry.index <= wal.commit) {
+            view.apply(entry);
+        }
         let end = run.phase_at(Phase::Stop).unwrap_or(u64::MAX);
         let last = run
             .processes()

@@ -3,9 +3,9 @@
 use std::borrow::Cow;
 
 use checker::known::Target;
+use checker::measure::Measurements;
 use checker::run::Run;
 use checker::verdict::{Exit, Judgement, Verdict};
-use measure::Measurements;
 use reports::test_result::{self, TestResult};
 use reports::{MemberFiles, Report, SealedSegments, Story, focus};
 
@@ -22,7 +22,6 @@ const PAGES: [(&str, OutputKind); 3] = [
 ];
 
 /// A run with its verdict.
-#[non_exhaustive]
 pub struct Judged<'a> {
     pub judgement: Judgement,
     stored: &'a StoredRun<'a>,
@@ -96,6 +95,7 @@ impl<'a> Judged<'a> {
         output::check_in(dir, &[(VERDICT, OutputKind::RunVerdict)])?;
         measurements::write(dir, &measured)?;
         wal::store(dir, &self.run.wal)?;
+        super::known_file::write_known_file(dir, &self.judgement)?;
         let json = serde_json::to_vec_pretty(&self.judgement)?;
         output::write(&dir.join(VERDICT), OutputKind::RunVerdict, &json)?;
         Ok(measured)
@@ -117,9 +117,7 @@ impl<'a> Judged<'a> {
             let contents = [
                 serde_json::to_string_pretty(&stored)?,
                 reports::witness_text(report, &stored),
-                self.with_target(reports::html_with_segments(
-                    report, &stored, files, measured, sealed,
-                )),
+                self.with_target(reports::html(report, &stored, files, measured, sealed)),
             ];
             for ((name, kind), content) in PAGES.into_iter().zip(contents) {
                 output::write(&dir.join(name), kind, content.as_bytes())?;
@@ -131,15 +129,14 @@ impl<'a> Judged<'a> {
     pub(super) fn html_without_logs(&self) -> anyhow::Result<String> {
         self.with_story(false, |report, story, files, sealed| {
             let measured = self.measurements();
-            Ok(self.with_target(reports::html_with_segments(
-                report, &story, files, &measured, sealed,
-            )))
+            Ok(self.with_target(reports::html(report, &story, files, &measured, sealed)))
         })
     }
 
     fn with_target(&self, mut page: String) -> String {
-        if let Some(target) = &self.target {
-            reports::embed_target(&mut page, target);
+        let target = focus::headline_target(&self.judgement, self.target.clone());
+        if !target.wanted.is_empty() {
+            reports::embed_target(&mut page, &target);
         }
         page
     }

@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use checker::history::{Folder, in_either_form};
+use checker::measure::SegmentSummary;
 use checker::segments::Carryover;
 use checker::verdict::Verdict;
 use client::recorder::RECORD_FILES;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use measure::SegmentSummary;
 use serde::{Deserialize, Serialize};
 
 use crate::system::output::{if_readable, write_own};
@@ -32,9 +32,9 @@ pub(crate) const START_COMPRESSED: &str = "start.json.gz";
 pub(crate) struct SegmentStart {
     pub checker: Carryover,
     #[serde(default)]
-    pub numbering: dialect::Numbering,
+    pub numbering: crate::dialect::Numbering,
     #[serde(default)]
-    pub measured: measure::Totals,
+    pub measured: checker::measure::Totals,
 }
 
 impl SegmentStart {

@@ -7,13 +7,13 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use crate::dialect::Numbering;
 use anyhow::{Context as _, ensure};
 use checker::history::{Folder, ObservationRecord, Reader, Record, StreamRecord as _};
+use checker::measure::{Measurements, SegmentSummary, Totals};
 use checker::run::{Recorded, Run, WalEntry};
 use checker::segments::{Carryover, conclude, ends_run};
 use checker::verdict::Judgement;
-use dialect::Numbering;
-use measure::{Measurements, SegmentSummary, Totals};
 use scenarios::plan::Plan;
 use tracing::debug;
 
@@ -42,7 +42,6 @@ pub(super) struct Segment {
 
 /// Which verdicts of a long run's sealed segments to use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Sealed {
     /// The verdicts from the time of the run.
     Stored,
@@ -144,10 +143,10 @@ impl Segment {
         // The histories may use the same revision for different writes, so each is renumbered by itself.
         let mut abandoned = recorded.split_discarded();
         for abandoned in &mut abandoned {
-            dialect::normalise(&plan, abandoned);
+            crate::dialect::normalise(&plan, abandoned);
         }
         let earlier = start.as_ref().map(|start| &start.checker);
-        dialect::normalise_segment(&plan, &mut recorded, earlier, &mut numbering);
+        crate::dialect::normalise_segment(&plan, &mut recorded, earlier, &mut numbering);
         Ok(Self {
             plan,
             abandoned,
@@ -194,7 +193,7 @@ impl Segment {
 
     /// Measures the run up to the end of this segment.
     pub(super) fn measure(&self, run: &Run<'_>) -> Measurements {
-        measure::measure_after(run, &self.earlier_totals())
+        checker::measure::measure(run, &self.earlier_totals())
     }
 
     fn check(&self) -> anyhow::Result<CheckedSegment> {

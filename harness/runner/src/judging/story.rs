@@ -128,7 +128,7 @@ fn inspect_members(dir: &Path, report: &Report<'_>, story: &Story) -> Option<Ins
     } else {
         ""
     };
-    inspect::of_run_except(dir, release, &excluded)
+    inspect::of_run(dir, release, &excluded)
 }
 
 /// Inspects the members' data directories, if they could explain a violation.

@@ -16,13 +16,6 @@ pub const TEST_RECORD: &str = "test.json";
 /// The first minor version of the run directory in which every test has that file.
 const TEST_RECORD_SINCE_MINOR: u32 = 8;
 
-/// The scenario name in the plans of `gauntlet test`.
-pub const TEST_SCENARIO: &str = "test";
-
-/// The start of the title in those plans.
-#[doc(hidden)]
-pub const TEST_TITLE: &str = "External clients, with the faults of";
-
 pub fn write_test_record(dir: &Path, record: &TestRecord) -> anyhow::Result<()> {
     output::write_own(&dir.join(TEST_RECORD), &serde_json::to_vec_pretty(record)?)
 }
@@ -31,18 +24,18 @@ pub fn read_test_record(folder: Folder<'_>) -> anyhow::Result<Option<TestRecord>
     super::read_optional_json(folder, TEST_RECORD)
 }
 
-pub(super) fn is_test(plan: &Plan, recorded: &Recorded) -> bool {
+pub(super) fn is_test(recorded: &Recorded) -> bool {
     let marks_test = |record| {
         matches!(record, &ObservationRecord::ExternalClients { .. })
             || released::is_note_of_test(record)
     };
-    plan.scenario == TEST_SCENARIO && recorded.observations.list.iter().any(marks_test)
+    recorded.observations.list.iter().any(marks_test)
 }
 
 /// Adjusts the plan's summary to the faults that were actually injected. They can differ from the plan, because steps
 /// stop when the user's command exits, and the command may request further faults.
 pub(super) fn fit_to_command(mut planned: About, plan: &Plan, recorded: &Recorded) -> About {
-    if !is_test(plan, recorded) {
+    if !is_test(recorded) {
         return planned;
     }
     let mut steps = 0;
@@ -65,7 +58,7 @@ pub(super) fn conclude(
     run: &Run<'_>,
     judgement: &mut Judgement,
 ) -> anyhow::Result<Option<TestResult>> {
-    if !is_test(plan, run.recorded) {
+    if !is_test(run.recorded) {
         return Ok(None);
     }
     let report = Report {

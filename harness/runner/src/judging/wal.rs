@@ -12,7 +12,6 @@ use super::{member_dirs, read_optional_json};
 use crate::system::output;
 
 /// The file of a run or a segment that has the entries, so that a check without the members' files repeats the verdict.
-#[doc(hidden)]
 pub const WAL_ENTRIES: &str = "wal.json";
 
 pub(super) fn read_stored(folder: Folder<'_>) -> anyhow::Result<Option<Vec<WalEntry>>> {

@@ -1,5 +1,16 @@
 //! The nemesis: runs the plan's steps and records the outcome of each.
 //!
+//! A module uses only those above it in this table, so no action can reach the walker's state.
+//!
+//! | module | job |
+//! | --- | --- |
+//! | `progress` | reads and waits for the members' progress |
+//! | `context` | what an action gets of the run: a sender of requests, targets, claims and its own outcome |
+//! | `requests` | actions that only send requests |
+//! | `faults` | actions that disturb the store, each kind with its own state |
+//! | `expectations` | actions that judge the store's behaviour |
+//! | `walker` | [`Nemesis`]: the order of steps, their events, overlaps and outcomes |
+//!
 //! # Exits that faults explain
 //!
 //! `crate::cluster` records how each process exits, and that decides `process-stays-up`, whichever step was running. A
@@ -43,223 +54,26 @@
 //! Injected errors and programming errors do not count. A hunt then reports no finding, and `hunt --replay`
 //! exits with 70.
 
-mod accounts;
-mod act;
-mod armed;
-mod boundaries;
-mod clients;
-mod clock;
-mod custom_call;
-mod data;
-mod disk;
-mod events;
-mod execute;
+mod context;
 mod expectations;
-mod failures;
-mod files;
-mod force;
-mod ineffective;
-mod inspect;
-mod members;
-mod network;
-mod overlap;
-mod probes;
-mod promotion;
-mod rejections;
-mod releases;
-mod requested;
+mod faults;
+mod progress;
 mod requests;
-mod schedule;
-mod stale;
-mod targets;
-mod tokens;
-mod unhelpful;
-mod verify;
-mod walk;
-mod written;
+mod walker;
 
-use std::collections::{HashMap, HashSet};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
-use scenarios::plan::{Action, Plan, StoreKind};
-use tokio::sync::{Mutex, watch};
-
-pub(crate) use self::clients::ClientControl;
-pub use self::clients::{ClientActivity, ClientUsage};
-pub(crate) use self::custom_call::check_calls;
-pub use self::requested::FaultReceipt;
-pub(crate) use self::schedule::Schedule;
-use crate::cluster::StaleAnchor;
-use crate::workload::admin::Admin;
-#[doc(hidden)]
+pub(crate) use self::expectations::custom_call::check_calls;
+pub(crate) use self::faults::clients::ClientControl;
+pub use self::faults::clients::{ClientActivity, ClientUsage};
+pub use self::faults::processes::{kill, pause};
+pub use self::walker::requested::FaultReceipt;
+pub(crate) use self::walker::schedule::Schedule;
+pub use self::walker::{Nemesis, Tally};
 pub use crate::workload::admin::is_unavailable;
 pub use crate::workload::setup::account;
-use crate::workload::traffic::Gate;
 
 /// How long a step may retry an administrative request.
 const STEP_LIMIT: Duration = Duration::from_secs(20);
 
 const RESTART_LIMIT: Duration = Duration::from_secs(20);
-
-#[derive(Clone)]
-pub struct Nemesis {
-    admin: Admin,
-    clients: ClientControl,
-    store: StoreKind,
-    bound: Arc<Mutex<HashMap<String, String>>>,
-    /// The members that steps have chosen by role since the last `heal`.
-    chosen: Arc<Mutex<HashSet<String>>>,
-    background: overlap::BackgroundSteps,
-    failures: failures::Failures,
-    faults: armed::Faults,
-    disk_faults: disk::DiskFaults,
-    deferred: verify::Deferred,
-    shifts: clock::Shifts,
-    /// The index of the last step that adds a member, or `usize::MAX` if one runs in the background or more rounds
-    /// are generated.
-    last_join: Option<usize>,
-    /// Whether the plan has a single round. With many rounds, a failure to arm a fault is tolerated.
-    one_round: bool,
-    /// Whether the steps were composed at random, so that some are expected to have no effect.
-    is_composed: bool,
-    reads_after_heal: Arc<[checker::history::Request]>,
-    /// The members whose NOSPACE alarm a step has raised, and none has cleared.
-    alarmed: Arc<Mutex<HashSet<String>>>,
-    /// The old member IDs whose NOSPACE alarms a restore has brought back.
-    restored_alarms: Arc<Mutex<Vec<u64>>>,
-    given_up: Arc<AtomicBool>,
-    stopped: watch::Sender<bool>,
-    client_faults: clients::ClientFaults,
-    /// Set once a step has failed or an expectation was not met. Later expectations are not judged.
-    off_course: Arc<AtomicBool>,
-    /// The stale anchors of faults and events. Later steps may rely on those, and so may not find what they expect.
-    missed_anchors: Arc<Mutex<Vec<StaleAnchor>>>,
-    /// The members that have not met a probe's expectation. Only their own later expectations are not judged.
-    failed_probes: Arc<Mutex<HashSet<String>>>,
-    spare_ports: probes::SparePorts,
-    /// The number of clients that steps have added to the history for Lock and Election calls.
-    lock_clients: Arc<AtomicU32>,
-    boundaries: Option<Arc<boundaries::Boundaries>>,
-    backup: Arc<Mutex<Option<data::Backup>>>,
-    restore_options: Arc<Mutex<crate::cluster::RestoreOptions>>,
-    /// The step index under which actions outside the plan are recorded.
-    unplanned_step: usize,
-    /// Belongs to the step that this clone of the nemesis executes.
-    step_notes: execute::StepNotes,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Tally {
-    pub done: u64,
-    pub failed: u64,
-    pub rounds: u64,
-}
-
-impl std::ops::AddAssign for Tally {
-    fn add_assign(&mut self, other: Self) {
-        self.done += other.done;
-        self.failed += other.failed;
-        // The steps of the earlier phases belong to the first round.
-        self.rounds = self.rounds.max(other.rounds);
-    }
-}
-
-impl Nemesis {
-    /// Creates the nemesis for a plan. `clients` is the gate through which it can pause client requests.
-    pub fn new(plan: &Plan, admin: Admin, clients: Gate) -> Self {
-        Self::with_clients(plan, admin, ClientControl::Gated(clients))
-    }
-
-    pub(crate) fn with_clients(plan: &Plan, admin: Admin, clients: ClientControl) -> Self {
-        let client_faults = clients::ClientFaults::default();
-        // The user's clients may request any fault.
-        if clients.is_external() || plan.steps.iter().any(|step| step.action.is_client_fault()) {
-            client_faults.observe(admin.recorder());
-        }
-        Self {
-            admin,
-            clients,
-            bound: Arc::default(),
-            chosen: Arc::default(),
-            background: overlap::BackgroundSteps::default(),
-            failures: failures::Failures::default(),
-            faults: armed::Faults::default(),
-            disk_faults: disk::DiskFaults::default(),
-            deferred: verify::Deferred::default(),
-            shifts: clock::Shifts::default(),
-            last_join: last_join(plan),
-            store: plan.store.kind,
-            one_round: plan.rounds.is_empty(),
-            is_composed: plan.is_composed(),
-            reads_after_heal: members::reads_after_heal(plan).into(),
-            alarmed: Arc::default(),
-            restored_alarms: Arc::default(),
-            given_up: Arc::default(),
-            stopped: watch::Sender::default(),
-            client_faults,
-            off_course: Arc::default(),
-            missed_anchors: Arc::default(),
-            failed_probes: Arc::default(),
-            spare_ports: probes::SparePorts::default(),
-            lock_clients: Arc::default(),
-            boundaries: None,
-            backup: Arc::default(),
-            restore_options: Arc::default(),
-            step_notes: execute::StepNotes::default(),
-            unplanned_step: plan.first_unplanned_step(),
-        }
-    }
-
-    /// Whether a fault that the plan requires could not be armed, or the store hangs. If so, the remaining steps are skipped and no
-    /// guarantee can be reported as holding.
-    pub fn has_given_up(&self) -> bool {
-        self.given_up.load(Ordering::Relaxed)
-    }
-
-    /// Prevents further steps from starting, and ends the running client-facing faults early.
-    pub async fn stop(&self) {
-        self.stopped.send_replace(true);
-        self.client_faults.interrupt().await;
-    }
-
-    fn is_off_course(&self) -> bool {
-        self.off_course.load(Ordering::Relaxed)
-    }
-
-    fn is_stopped(&self) -> bool {
-        *self.stopped.borrow()
-    }
-}
-
-fn last_join(plan: &Plan) -> Option<usize> {
-    let steps = plan.steps.iter().enumerate();
-    let joins = steps.filter(|(_, step)| matches!(step.action, Action::MemberAdd { .. }));
-    joins
-        .map(|(index, step)| {
-            if step.background || plan.more_rounds.is_some() {
-                usize::MAX
-            } else {
-                index
-            }
-        })
-        .max()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::Tally;
-
-    #[test]
-    fn steps_in_two_phases_are_one_round() {
-        let phase = Tally {
-            done: 2,
-            failed: 0,
-            rounds: 1,
-        };
-        let mut run = phase;
-        run += phase;
-        assert_eq!(run, Tally { done: 4, ..phase });
-    }
-}

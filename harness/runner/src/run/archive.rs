@@ -46,7 +46,6 @@ impl std::error::Error for TruncatedArchive {}
 #[error("it has reports of etcd's robustness tests")]
 struct RobustnessReports;
 
-#[doc(hidden)]
 pub fn has_robustness_reports(error: &anyhow::Error) -> bool {
     let cause = error.downcast_ref().and_then(io::Error::get_ref);
     cause.is_some_and(|cause| cause.is::<RobustnessReports>())
@@ -115,7 +114,11 @@ impl Archive {
         };
         let mut has_segments = false;
         let mut runs_with_keys = BTreeSet::new();
+        let mut with_archives = BTreeSet::new();
         let is_archive = visit_entries(path, &mut |entry| {
+            if is_inner_archive(&entry) && with_archives.len() < RUNS_MAX {
+                with_archives.extend(entry.name.parent().map(Path::to_owned));
+            }
             if entry.name.parent().and_then(segments::run_of).is_some() {
                 has_segments = true;
                 return Ok(());
@@ -137,6 +140,13 @@ impl Archive {
                 |run: &String| found.dir.as_ref() == Some(run) || found.copies.contains_key(run);
             anyhow::ensure!(runs_with_keys.iter().all(is_read), SEVERAL_RUNS);
         }
+        // A run may have archives of its own. One beside it may be another run.
+        let runs: Vec<_> = found.dir.iter().chain(found.copies.keys()).collect();
+        let is_in_run = |dir: &PathBuf| runs.iter().any(|run| dir.starts_with(run));
+        anyhow::ensure!(
+            runs.is_empty() || with_archives.iter().all(is_in_run),
+            "it contains a run and another archive: unpack it and pass one of them"
+        );
         for copy in std::mem::take(&mut found.copies).into_values() {
             anyhow::ensure!(found.files.is_empty() || found.files == copy, SEVERAL_RUNS);
             found.files = copy;
@@ -183,8 +193,15 @@ impl Archive {
     }
 }
 
+fn is_inner_archive(entry: &Entry<'_>) -> bool {
+    let name = entry.name.file_name().unwrap_or_default().to_string_lossy();
+    // macOS stores a file's attributes under its name with this prefix.
+    entry.kind == EntryKind::File
+        && !name.starts_with("._")
+        && without_archive_suffix(&name).is_some()
+}
+
 /// Returns `None` if the name does not end like an archive's.
-#[doc(hidden)]
 pub fn without_archive_suffix(name: &str) -> Option<&str> {
     [".zip", ".tar", ".tgz", ".tar.gz", ".tar.xz", ".tar.zst"]
         .iter()
@@ -193,7 +210,6 @@ pub fn without_archive_suffix(name: &str) -> Option<&str> {
 
 /// Fails if an archive is missing, but a directory has its name. A job prints commands for the archive that its CI system
 /// will create, so on the job's own machine there is only the directory.
-#[doc(hidden)]
 pub fn suggest_directory(archive: &Path) -> anyhow::Result<()> {
     let name = archive.to_string_lossy();
     match without_archive_suffix(&name) {
@@ -213,7 +229,6 @@ pub fn extract(path: &Path, names: &[&str]) -> anyhow::Result<Option<Temporary<T
 }
 
 /// Like [`extract`], for the files that `is_wanted` chooses. It sees each entry twice.
-#[doc(hidden)]
 pub fn extract_chosen(
     path: &Path,
     mut is_wanted: impl FnMut(&Entry<'_>) -> io::Result<bool>,

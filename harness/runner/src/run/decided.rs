@@ -16,7 +16,7 @@ use scenarios::bugs;
 use scenarios::plan::{ExpectedVerdict, Plan};
 
 use crate::cluster::Cluster;
-use crate::crash::{self, Focus};
+use crate::crash::Focus;
 use crate::nemesis::Nemesis;
 use crate::workload::admin::Admin;
 use crate::workload::hangs::{can_serve, may_block_members, stuck_members};
@@ -50,11 +50,12 @@ impl EarlyEnd {
         admin: &Admin,
         nemesis: &Nemesis,
         plan: &Plan,
+        focus: Option<&Focus>,
     ) -> anyhow::Result<Self> {
         let admin = admin.apart();
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            if let Some(end) = Self::find(&admin, nemesis, plan).await? {
+            if let Some(end) = Self::find(&admin, nemesis, plan, focus).await? {
                 return Ok(end);
             }
         }
@@ -64,18 +65,22 @@ impl EarlyEnd {
         admin: &Admin,
         nemesis: &Nemesis,
         plan: &Plan,
+        focus: Option<&Focus>,
     ) -> anyhow::Result<Option<Self>> {
         if let Some(member) = find_deciding_crash(admin.cluster(), plan).await {
             return Ok(Some(Self::Crash { member }));
         }
-        if let Some(description) = admin.cluster().stranger() {
+        if let Some(description) = admin.cluster().host().stranger() {
             return Ok(Some(Self::Stranger { description }));
         }
-        let Some(Focus::Deadlock(blocked)) = crash::focus() else {
+        let Some(Focus::Deadlock(blocked)) = focus else {
             return Ok(None);
         };
         let members = find_hung_members(admin, nemesis, plan).await?;
-        Ok((!members.is_empty()).then_some(Self::Hang { members, blocked }))
+        Ok((!members.is_empty()).then(|| Self::Hang {
+            members,
+            blocked: blocked.clone(),
+        }))
     }
 
     /// Records the evidence, and that the rest of the run is skipped. That record's targets are the members that stalled.
@@ -85,7 +90,11 @@ impl EarlyEnd {
             Self::Stranger { description } => (description, Vec::new()),
             Self::Hang { members, blocked } => {
                 for member in &members {
-                    admin.cluster().identify_deadlock(member, &blocked).await?;
+                    admin
+                        .cluster()
+                        .host()
+                        .identify_deadlock(member, &blocked)
+                        .await?;
                 }
                 (format!("{} did not serve", and(&members)), members)
             }
@@ -112,8 +121,9 @@ async fn find_hung_members(
     plan: &Plan,
 ) -> anyhow::Result<Vec<String>> {
     let cluster = admin.cluster();
-    let limit =
-        SILENCE + Duration::from_millis(plan.cluster.election_ms) + cluster.time_allowance();
+    let limit = SILENCE
+        + Duration::from_millis(plan.cluster.election_ms)
+        + cluster.storage().time_allowance();
     let mut hung = Vec::new();
     if may_block_members(plan) {
         return Ok(hung);
@@ -123,14 +133,14 @@ async fn find_hung_members(
         return Ok(hung);
     }
     nemesis.end_delays().await?;
-    let waits = cluster.waits().await;
+    let waits = cluster.host().waits().await;
     let stuck = stuck_members(admin, limit).await?;
     // A step may have injected a fault during the read.
     if waits.blames_machine() || !can_serve(cluster).await? {
         return Ok(hung);
     }
     for member in stuck {
-        if suspects.contains(&member) && cluster.is_idle(&member).await {
+        if suspects.contains(&member) && cluster.host().is_idle(&member).await {
             hung.push(member);
         }
     }
@@ -148,11 +158,16 @@ async fn find_deciding_crash(cluster: &Cluster, plan: &Plan) -> Option<String> {
     {
         return None;
     }
-    let exit = cluster.unplanned_exits().await.into_iter().find(|exit| {
-        exit.event.is_crash()
-            && exit.event.causes.is_empty()
-            && !may_be_known(&exit.final_lines(LINES_MAX), plan)
-    })?;
+    let exit = cluster
+        .host()
+        .unplanned_exits()
+        .await
+        .into_iter()
+        .find(|exit| {
+            exit.event.is_crash()
+                && exit.event.causes.is_empty()
+                && !may_be_known(&exit.final_lines(LINES_MAX), plan)
+        })?;
     // The other members often crash on the same entry.
     tokio::time::sleep(POLL_INTERVAL).await;
     Some(exit.event.member)

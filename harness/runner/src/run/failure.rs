@@ -33,7 +33,6 @@ const STARVATION_SAMPLE: Duration = Duration::from_secs(2);
 /// The store crashed or never served, so a command could not do its work. The run has a verdict and a report.
 #[derive(Debug, thiserror::Error)]
 #[error("{why}\nThe store's verdict is in {}", dir.join("report.html").display())]
-#[non_exhaustive]
 pub struct StoreFailed {
     pub why: String,
     pub dir: PathBuf,
@@ -52,7 +51,7 @@ pub async fn unless_store_fails<T>(
     plan: &Plan,
     phases: impl Future<Output = anyhow::Result<T>>,
 ) -> anyhow::Result<Result<T, String>> {
-    let waits = admin.cluster().waits().await;
+    let waits = admin.cluster().host().waits().await;
     match phases.await {
         Ok(result) => {
             Box::pin(record_failed_join(admin, plan)).await?;
@@ -85,11 +84,11 @@ impl<T> Driven<Result<T, String>> {
 /// Finds out whether the faults of the setup's steps are why a member has not served: heals them, and waits again.
 /// Returns the error with which the setup ends.
 pub(super) async fn retry_after_healing(admin: &Admin, nemesis: &Nemesis) -> anyhow::Error {
-    if let Err(error) = nemesis.undo_faults().await {
+    if let Err(error) = nemesis.undo_faults(admin).await {
         return error;
     }
     let since = Instant::now();
-    for member in admin.cluster().names().await {
+    for member in admin.cluster().roster().names().await {
         let limit = LIVENESS_LIMIT.saturating_sub(since.elapsed());
         if admin.wait_ready(&member, limit).await.is_err() {
             return Unresponsive { member, since }.into();
@@ -118,7 +117,7 @@ async fn record(
     {
         return Err(error);
     }
-    let exits = admin.cluster().unplanned_exits().await;
+    let exits = admin.cluster().host().unplanned_exits().await;
     let proven = exits.iter().find(|exit| !may_be_misconfigured(exit, plan));
     let describe = |exit: &MemberExit| {
         let error = exit.to_error(&plan.cluster.flags_of(&exit.event.member));
@@ -128,7 +127,7 @@ async fn record(
         // The error may have another cause than the crash.
         admin.recorder().note(format!("{error:#}")).await?;
         (FaultAction::Run.name(), describe(exit))
-    } else if let Some(stranger) = admin.cluster().stranger() {
+    } else if let Some(stranger) = admin.cluster().host().stranger() {
         (FaultAction::Run.name(), stranger)
     } else if let Some(exit) = exits.iter().find(|exit| is_usage_error(exit)) {
         return Err(usage(format!(
@@ -162,7 +161,7 @@ async fn record(
 
 /// Records a failed start if the only members that exited were added with settings that may be the reason.
 async fn record_failed_join(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
-    let exits = admin.cluster().unplanned_exits().await;
+    let exits = admin.cluster().host().unplanned_exits().await;
     let is_doubtful = |exit: &MemberExit| {
         may_be_misconfigured(exit, plan)
             && misconfiguration::has_untried_setting(plan, &exit.event.member)
@@ -219,11 +218,11 @@ async fn record_hang(
         member: member.clone(),
         during: HangStage::Startup,
     });
-    cluster.mark_hung(member).await;
-    cluster.mark_unserved_hung().await;
+    cluster.host().mark_hung(member).await;
+    cluster.host().mark_unserved_hung().await;
     let doubt = find_doubt(admin, plan, waits, member).await?;
     if doubt.is_none() {
-        cluster.record_exhaustion().await?;
+        cluster.host().record_exhaustion().await?;
         admin.recorder().observe(hang).await?;
     }
     Ok(doubt)
@@ -236,12 +235,12 @@ async fn find_doubt(
     member: &str,
 ) -> anyhow::Result<Option<String>> {
     let cluster = admin.cluster();
-    let names = cluster.names().await;
+    let names = cluster.roster().names().await;
     for name in &names {
-        if let Err(exit) = cluster.ensure_alive(name).await {
+        if let Err(exit) = cluster.host().ensure_alive(name).await {
             return Ok(Some(exit.to_string()));
         }
-        if !cluster.is_running(name).await {
+        if !cluster.roster().is_running(name).await {
             return Ok(Some(format!("{name} is not running")));
         }
     }
@@ -250,13 +249,13 @@ async fn find_doubt(
     }
     // A command can name a wrong client port, and one for several members wrong peers.
     if plan.store.kind == StoreKind::Command {
-        let address = cluster.endpoint(member).await?.address;
+        let address = cluster.roster().endpoint(member).await?.address;
         if !deploy::accepts_connections(&address).await {
             return Ok(Some(format!(
                 "it does not listen on {address}, so check the store's command"
             )));
         }
-        if names.len() > 1 || cluster.is_shared() {
+        if names.len() > 1 || cluster.host().is_shared() {
             return Ok(Some(
                 "check that the store's members can reach each other".into(),
             ));
@@ -265,7 +264,7 @@ async fn find_doubt(
     if waits.was_suspended() {
         return Ok(Some("gauntlet was suspended meanwhile".into()));
     }
-    let recent = cluster.waits().await;
+    let recent = cluster.host().waits().await;
     tokio::time::sleep(STARVATION_SAMPLE).await;
     let is_slow = waits.blames_machine() || recent.blames_machine();
     Ok(is_slow.then(|| "the machine was too busy to judge that".into()))

@@ -9,9 +9,12 @@ use std::path::Path;
 use std::sync::atomic::AtomicBool;
 
 use anyhow::Context as _;
+use checker::history::archive::{HEAD_BYTES, is_tar, peek};
 use checker::history::{
     CrashStates, FaultRecord, Folder, ObservationRecord, Record, StreamRecord as _, in_either_form,
 };
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use futures_util::future::BoxFuture;
 use scenarios::plan::Plan;
 
@@ -23,9 +26,12 @@ use crate::nemesis::Tally;
 use crate::system::console::errln;
 use crate::workload::admin::Admin;
 
+/// [`KEPT_STATE`] as Prow names it. Depending on the download, it is still compressed or not.
+const STATE_TAR: &str = "crash-state.tar";
+
 /// The files of a run that are needed to judge its kept state. Each may also be compressed.
 pub const KEPT_FILES: [&str; 7] = [
-    KEPT_STATE,
+    STATE_TAR,
     "plan.toml",
     Record::NAME,
     FaultRecord::NAME,
@@ -45,7 +51,23 @@ pub fn copy_kept_files(from: &Path, to: &Path) -> anyhow::Result<()> {
                 .with_context(|| format!("cannot copy {}", source.display()))?;
         }
     }
-    Ok(())
+    restore_gzip(to).with_context(|| format!("cannot copy {STATE_TAR}"))
+}
+
+/// Turns a [`STATE_TAR`] in `dir` into the [`KEPT_STATE`].
+fn restore_gzip(dir: &Path) -> io::Result<()> {
+    let tar = dir.join(STATE_TAR);
+    if !tar.exists() {
+        return Ok(());
+    }
+    let (head, mut content) = peek(File::open(&tar)?, HEAD_BYTES)?;
+    if !is_tar(&head) {
+        return fs::rename(tar, dir.join(KEPT_STATE));
+    }
+    let mut archive = GzEncoder::new(File::create(dir.join(KEPT_STATE))?, Compression::fast());
+    io::copy(&mut content, &mut archive)?;
+    archive.finish()?;
+    fs::remove_file(tar)
 }
 
 /// Starts the plan's binary on the state in `archive`, which another build may have left.
@@ -72,7 +94,7 @@ pub(super) async fn record(
     options: &RunOptions,
     progress: &Progress,
 ) -> anyhow::Result<Option<Driven<Tally>>> {
-    let Some(Focus::Kept(archive)) = crash::focus() else {
+    let Some(Focus::Kept(archive)) = &options.controls.focus else {
         return Ok(None);
     };
     let has_records = |dir: &&Path| in_either_form(dir, ObservationRecord::NAME).is_file();
@@ -83,7 +105,7 @@ pub(super) async fn record(
         dir,
         operations,
         result,
-    } = restart_kept(plan, options, progress, &archive).await?;
+    } = restart_kept(plan, options, progress, archive).await?;
     let KeptResult::FailsAsBefore(states) = result else {
         errln!("The kept crash state did not fail in the same way, so the plan runs again.");
         fs::remove_dir_all(&dir)?;

@@ -10,6 +10,7 @@ mod decided;
 mod failure;
 pub(crate) mod footprint;
 mod kept_state;
+mod outcome;
 mod phases;
 mod planned_traffic;
 pub mod progress;
@@ -18,14 +19,9 @@ mod search_status;
 mod stored_revisions;
 mod suspensions;
 
-/// The files of a long run's sealed segments.
-pub mod segments {
-    pub use crate::judging::sealed::{SEGMENTS_DIR, START, SUMMARIES, kept, run_of, summaries};
-    pub use crate::sealer::check_sealed;
-}
-
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -35,31 +31,28 @@ use checker::verdict::{Judgement, Verdict};
 use client::clock::RunClock;
 use client::recorder::Recorder;
 use futures_util::future::BoxFuture;
-use reports::Story;
 use scenarios::plan::{Action, Plan};
 use tracing::debug;
 
 pub use self::failure::{StoreFailed, has_panicked, unless_store_fails};
-#[doc(hidden)]
 pub use self::kept_state::{KEPT_FILES, copy_kept_files, restart_kept};
+pub use self::outcome::Outcome;
 pub(crate) use self::phases::{LiveRun, TrafficEnd, Workload, conduct};
 pub use self::planned_traffic::phases;
-#[doc(hidden)]
 pub use self::search_status::SearchStatus;
 use self::suspensions::SuspensionLog;
 use crate::BUILD;
 use crate::cluster::environment::Environment;
 use crate::cluster::sparse::make_sparse;
-use crate::cluster::{self, Cluster, Program, SERVICES_DIR, free_bytes};
-use crate::crash;
-pub use crate::judging::{self, measurements};
+use crate::cluster::{self, Cluster, Program, ReachProbe, SERVICES_DIR, free_bytes};
+use crate::crash::{self, Focus};
 use crate::judging::{StoredRun, sealed};
 use crate::nemesis::Tally;
 use crate::run::progress::Progress;
 use crate::system::capacity::MEMBER_BYTES;
-pub use crate::system::runtime;
+use crate::system::deadline::{self, Deadline};
+use crate::system::signals;
 use crate::system::usage::usage;
-use crate::system::{deadline, signals};
 use crate::workload::admin::Admin;
 
 /// How long the crash states that were restarted before a signal may take to be judged. A second signal ends that.
@@ -83,16 +76,25 @@ pub struct RunOptions {
     pub first_port: Option<u16>,
     /// Whether the run can pass although an anchor is stale, as a job's runs of built-in scenarios can.
     pub allows_stale: bool,
+    pub controls: Controls,
 }
 
-#[derive(Clone, Debug)]
-pub struct RunSummary {
-    pub dir: PathBuf,
-    pub judgement: Judgement,
-    pub story: Story,
-    pub operations: u64,
-    pub faults: Tally,
-    pub time_to_verdict: Duration,
+/// How a search steers and observes one run. By default it does neither.
+#[derive(Clone, Debug, Default)]
+pub struct Controls {
+    pub deadline: Deadline,
+    pub focus: Option<Focus>,
+    pub reach: Option<Arc<ReachProbe>>,
+}
+
+/// What a run writes into its directory once it is judged.
+#[derive(Clone, Copy)]
+pub enum Reporting {
+    Full,
+    /// Only the verdict and the measurements.
+    WithoutReport,
+    /// No results for a pass, whose directory the caller deletes.
+    UnlessPassed,
 }
 
 /// The run was interrupted by a signal, or by an alarm of a running cluster. Its directory holds a prefix of the records.
@@ -109,67 +111,39 @@ pub async fn run(
     plan: &Plan,
     options: &RunOptions,
     progress: &Progress,
-) -> anyhow::Result<RunSummary> {
-    let typed = options.typed;
-    let judge = move |dir: &Path| StoredRun::as_stored(dir)?.judge()?.write(typed);
-    run_and_judge(plan, options, progress, Box::new(judge)).await
-}
-
-/// Like [`run`], but writes no report.
-pub(crate) async fn run_unreported(
-    plan: &Plan,
-    options: &RunOptions,
-    progress: &Progress,
-) -> anyhow::Result<RunSummary> {
-    let judge = |dir: &Path| StoredRun::as_stored(dir)?.judge()?.write_without_report();
-    run_and_judge(plan, options, progress, Box::new(judge)).await
-}
-
-/// Like [`run`], but writes no results for a pass.
-pub(crate) async fn run_reporting_failure(
-    plan: &Plan,
-    options: &RunOptions,
-    progress: &Progress,
-) -> anyhow::Result<RunSummary> {
-    let typed = options.typed;
-    let judge = move |dir: &Path| {
-        StoredRun::as_stored(dir)?
-            .judge()?
-            .write_unless_passed(typed)
-    };
-    run_and_judge(plan, options, progress, Box::new(judge)).await
-}
-
-/// Checks a run directory and writes the results.
-type Judge = Box<dyn FnOnce(&Path) -> anyhow::Result<(Judgement, Story)> + Send>;
-
-async fn run_and_judge(
-    plan: &Plan,
-    options: &RunOptions,
-    progress: &Progress,
-    judge: Judge,
-) -> anyhow::Result<RunSummary> {
+    reporting: Reporting,
+) -> anyhow::Result<Outcome> {
     let start = Instant::now();
-    let phases = async |admin: &Admin| phases(plan, admin, progress).await;
-    let Driven {
-        dir,
-        operations,
-        result: faults,
-    } = match Box::pin(kept_state::record(plan, options, progress)).await? {
+    let focus = options.controls.focus.as_ref();
+    let phases = async |admin: &Admin| phases(plan, admin, focus, progress).await;
+    let driven = match Box::pin(kept_state::record(plan, options, progress)).await? {
         Some(driven) => driven,
         None => record(plan, options, progress, phases).await?,
     };
 
     progress.now("judging");
-    let judged_dir = dir.clone();
+    let dir = driven.dir.clone();
+    let typed = options.typed;
     let search = progress.search();
-    let judged = signals::abandon_on_signal(move || {
+    let judged = signals::abandon_on_signal(&options.controls.deadline, move || {
         let _observed = search.observe();
-        judge(&judged_dir)
+        let stored = StoredRun::as_stored(&dir)?;
+        let judged = stored.judge()?;
+        match reporting {
+            Reporting::Full => judged.write(typed),
+            Reporting::WithoutReport => judged.write_without_report(),
+            Reporting::UnlessPassed => judged.write_unless_passed(typed),
+        }
     });
     let (judgement, story) = match judged.await {
         Ok(result) => result?,
-        Err(signal) => return Err(Interrupted { signal, dir }.into()),
+        Err(signal) => {
+            return Err(Interrupted {
+                signal,
+                dir: driven.dir,
+            }
+            .into());
+        }
     };
     let time_to_verdict = start.elapsed();
     debug!(
@@ -177,15 +151,14 @@ async fn run_and_judge(
         ?time_to_verdict,
         "judged the run"
     );
-    put_away_judged(&dir, options, &judgement)?;
-    Ok(RunSummary {
-        dir,
-        judgement,
+    put_away_judged(&driven.dir, options, &judgement)?;
+    Ok(Outcome::judged(
+        plan,
+        driven,
+        &judgement,
         story,
-        operations,
-        faults,
         time_to_verdict,
-    })
+    ))
 }
 
 /// Like [`put_away`], but also keeps a liveness failure, whose verdict is `inconclusive`.
@@ -226,23 +199,24 @@ pub async fn record<T>(
     progress: &Progress,
     phases: impl AsyncFnOnce(&Admin) -> anyhow::Result<T>,
 ) -> anyhow::Result<Driven<T>> {
+    let focus = options.controls.focus.as_ref();
     let work = async |admin: &Admin, wraps_up: &AtomicBool| {
-        drive(plan, admin, progress, wraps_up, phases).await
+        drive(plan, admin, focus, progress, wraps_up, phases).await
     };
     record_cluster(plan, options, progress, work).await
 }
 
 /// Records the plan's own phases. Fails if they, or the restarts from crash states, have not ended by the deadline.
-#[doc(hidden)]
 pub async fn record_before(
     plan: &Plan,
     options: &RunOptions,
     progress: &Progress,
     deadline: Instant,
 ) -> anyhow::Result<Driven<Tally>> {
-    let own_phases = async |admin: &Admin| phases(plan, admin, progress).await;
+    let focus = options.controls.focus.as_ref();
+    let own_phases = async |admin: &Admin| phases(plan, admin, focus, progress).await;
     let work = async |admin: &Admin, wraps_up: &AtomicBool| {
-        let driven = drive(plan, admin, progress, wraps_up, own_phases);
+        let driven = drive(plan, admin, focus, progress, wraps_up, own_phases);
         tokio::time::timeout_at(deadline.into(), driven).await?
     };
     record_cluster(plan, options, progress, work).await
@@ -263,10 +237,7 @@ async fn record_cluster<T>(
     let _deferred = signals::defer_exit(Duration::MAX);
     crate::sealer::Policy::from_environment()?;
     require_space(&options.out, plan.cluster.members)?;
-    let seed = plan
-        .seed
-        .parse()
-        .context("the plan's seed is not a number")?;
+    let seed = plan.seed;
     let text = plan.rewound().to_toml();
     if text.len() as u64 > limits::PLAN.bytes {
         return Err(usage(format!(
@@ -276,7 +247,7 @@ async fn record_cluster<T>(
     }
     let dir = run_dir::create(&options.out, &plan.scenario, seed, options.private)?;
     let _claim = run_dir::claim(&dir)?;
-    run_dir::write_whole(&dir.join("plan.toml"), text.as_bytes())?;
+    crate::system::output::write_own(&dir.join("plan.toml"), text.as_bytes())?;
     run_dir::point(&options.out, "latest", &dir);
 
     debug!(dir = %dir.display(), store = plan.store.spec, seed, "starting a run");
@@ -284,7 +255,7 @@ async fn record_cluster<T>(
     let clock = RunClock::start();
     let (recorder, writer) = Recorder::create(&dir, clock, BUILD)?;
     let wordings = plan.store.errors.clone();
-    recorder.set_translator(move |outcome| dialect::wording::translate(&wordings, outcome));
+    recorder.set_translator(move |outcome| crate::dialect::wording::translate(&wordings, outcome));
     progress.now("starting members");
     let mut suspensions = SuspensionLog::start();
     let wraps_up = AtomicBool::new(false);
@@ -292,7 +263,7 @@ async fn record_cluster<T>(
         let options = cluster_options(plan, options, &dir);
         let cluster = prepare_cluster(environment.clone(), options, recorder.clone()).await?;
         if plan.shifts_clocks() {
-            cluster.enable_clocks();
+            cluster.instruments().enable_clocks();
         }
         Box::pin(work(&Admin::new(cluster, recorder.clone()), &wraps_up)).await
     };
@@ -301,7 +272,7 @@ async fn record_cluster<T>(
         reason = recorder.failed() => Err(anyhow::anyhow!(reason)),
         alarm = environment.wait_for_alarm() => Err(Interrupted { signal: alarm.description(), dir: dir.clone() }.into()),
         gone = suspensions.follow(&recorder) => Err(gone.into()),
-        signal = interruption(&wraps_up) => Err(Interrupted { signal, dir: dir.clone() }.into()),
+        signal = interruption(&options.controls.deadline, &wraps_up) => Err(Interrupted { signal, dir: dir.clone() }.into()),
     };
     // The writer reports its own failure.
     let _ = suspensions.catch_up(&recorder).await;
@@ -335,8 +306,8 @@ async fn record_cluster<T>(
 }
 
 /// Waits until a run must be cancelled, and returns the name of the signal.
-async fn interruption(wraps_up: &AtomicBool) -> &'static str {
-    let signal = signals::ended().await;
+async fn interruption(deadline: &Deadline, wraps_up: &AtomicBool) -> &'static str {
+    let signal = deadline.wait_or_signal().await;
     if signal != deadline::NAME && wraps_up.load(Ordering::Relaxed) {
         tokio::time::sleep(WRAP_UP_LIMIT).await;
     }
@@ -362,12 +333,15 @@ fn cluster_options(plan: &Plan, options: &RunOptions, dir: &Path) -> cluster::Op
         dir: dir.to_owned(),
         first_port: options.first_port,
         tolerates_stale: options.allows_stale && plan.tested_store().is_unknown_build(),
+        deadline: options.controls.deadline.clone(),
+        reach: options.controls.reach.clone(),
     }
 }
 
 async fn drive<T>(
     plan: &Plan,
     admin: &Admin,
+    focus: Option<&Focus>,
     progress: &Progress,
     wraps_up: &AtomicBool,
     phases: impl AsyncFnOnce(&Admin) -> anyhow::Result<T>,
@@ -377,7 +351,7 @@ async fn drive<T>(
         start_members(cluster).await?;
     }
     let result = phases(admin).await;
-    if cluster.planted_hits() == Some(0) {
+    if cluster.instruments().planted_hits() == Some(0) {
         let why = "the planted bug was never triggered: the function call that it skips never ran";
         let step = plan.first_unplanned_step();
         let recorder = admin.recorder();
@@ -388,10 +362,10 @@ async fn drive<T>(
     progress.now("stopping members");
     stop_members(cluster).await?;
     let result = result?;
-    cluster.record_fatal_lines().await?;
+    cluster.storage().record_evidence().await?;
     stored_revisions::record(cluster, admin.recorder()).await?;
     wraps_up.store(true, Ordering::Relaxed);
-    crash::check(admin, plan, &cluster.options().dir, &|text| {
+    crash::check(admin, plan, &cluster.options().dir, focus, &|text| {
         progress.now(text)
     })
     .await?;
@@ -445,7 +419,6 @@ fn require_space(out: &Path, members: u32) -> anyhow::Result<()> {
 }
 
 /// Deletes the data of members and services, and keeps their logs.
-#[doc(hidden)]
 pub fn remove_data(dir: &Path) -> anyhow::Result<()> {
     let services = std::fs::read_dir(dir.join(SERVICES_DIR))
         .into_iter()

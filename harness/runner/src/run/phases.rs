@@ -1,4 +1,29 @@
 //! The order of a run: setup, traffic with faults, and wind-down. `run` and `test` differ only in their [`Workload`].
+//!
+//! * Each named component of a plan has its own ChaCha20 stream, so that a new random choice in one does not shift
+//!   another. A plan has both a fault's failpoint and its function, and `cluster::binding` chooses for each binary.
+//! * One long-lived thread starts the members, each in its own process group, through a re-exec of gauntlet that sets
+//!   `PR_SET_PDEATHSIG`. That signal fires when the forking *thread* exits. No lock is held meanwhile: the launch takes
+//!   its member out of the roster's table, and whatever needs that member waits.
+//! * Setup waits for a linearizable read through every voter, since gRPC health always reports "serving" in 3.4 and
+//!   3.5.1. If this or a later phase fails, `run::failure` decides whether the store is to blame, and so gets a verdict.
+//! * Each client has one channel to one member. Once a write has failed, it only reads until a read succeeds, so an
+//!   outage costs at most one unknown write per client (more if a limit names `write_pause`).
+//! * Beside the traffic, `status_poller` requests each member's Status ten times per second, `sampler` records what
+//!   measurements need, and `hangs` ends traffic if the store hangs. `comparison` reads the members' state after each
+//!   received snapshot, for a `compare_members` step, and once more before the wind-down changes it.
+//! * A step may wait for an event, and `nemesis::walker::overlap` has the rules for overlapping steps. An error that a
+//!   retry would repeat (`api::errors::is_final`) fails a step at once. If a step fails, an armed fault is never hit, or
+//!   no client gets a response, no guarantee holds. `nemesis::context::stale` has the exception for stale anchors.
+//! * The wind-down removes what steps left in the store, and requires a write and a linearizable read through every
+//!   voter within 30 s. It then probes auth through every voter, lets short leases expire, disables auth, revokes
+//!   leases, makes a last put, waits for two equal rounds of Status, and reads each member's hash and content.
+//! * Members are stopped by SIGKILL, since no check depends on a graceful stop. `run::stored_revisions` records their
+//!   databases' revisions, as hints for the checker and to compare removed members.
+//! * A timer (`judging::search`) stops the checker's search. The history that a restore or a forced start discarded is
+//!   checked too. If a known bug has left a defect in a member (`cluster::storage::defects`), the checks run again
+//!   without that member. If no request explains a revision or a lost lease, `judging::wal` reads the WAL entries behind
+//!   it, and the run is judged again with them.
 
 use std::time::Instant;
 
@@ -63,7 +88,7 @@ pub(crate) async fn conduct(
     progress.now("traffic");
     wind_down::enter(admin, Phase::Traffic).await?;
     // A survey's metrics must not depend on when snapshots arrive.
-    let compares_snapshots = !plan.has_survey() && !admin.cluster().is_shared();
+    let compares_snapshots = !plan.has_survey() && !admin.cluster().host().is_shared();
     let end = tokio::select! {
         end = Box::pin(workload.run(&live)) => end?,
         never = Box::pin(comparison::snapshots::watch(admin)), if compares_snapshots => match never {},
@@ -89,9 +114,9 @@ pub(crate) async fn conduct(
 
 /// Completes the members' files after a violation, which an error here must not hide.
 async fn abandon(live: &LiveRun<'_>) {
-    live.admin.cluster().end_traffic();
+    live.admin.cluster().host().end_traffic();
     let _ = live.nemesis.disarm_all(false).await;
-    let _ = live.admin.cluster().heal_disks().await;
+    let _ = live.admin.cluster().storage().heal_disks().await;
 }
 
 /// Whether steps precede the members' start, which is then left to [`set_up`].
@@ -107,7 +132,11 @@ async fn set_up(
     nemesis: &Nemesis,
 ) -> anyhow::Result<Tally> {
     wind_down::enter(admin, Phase::Setup).await?;
-    admin.cluster().record_absent_anchors().await?;
+    admin
+        .cluster()
+        .instruments()
+        .record_absent_anchors()
+        .await?;
     let mut early = Tally::default();
     if has_start_phase(plan) {
         early = Box::pin(
@@ -124,7 +153,7 @@ async fn set_up(
     let on_progress = |text: &str| progress.now(text);
     let prepared = tokio::select! {
         prepared = try_join(Box::pin(steps), setup::set_up_with_progress(admin, plan, &on_progress)) => prepared,
-        why = admin.cluster().wait_for_shortage() => return Err(usage(format!("the setup was stopped, since {why}"))),
+        why = admin.cluster().host().wait_for_shortage() => return Err(usage(format!("the setup was stopped, since {why}"))),
     };
     let mut steps = plan.steps.iter();
     let has_fault =
@@ -151,7 +180,7 @@ async fn come_to_rest(
     progress.now("healing");
     wind_down::enter(admin, Phase::Heal).await?;
     let obstacle = match wind_down::heal(admin).await {
-        Err(error) if admin.cluster().is_remote() => Some(format!("{error:#}")),
+        Err(error) if admin.cluster().host().is_remote() => Some(format!("{error:#}")),
         Err(error) => return Err(error),
         Ok(()) if admin.may_lack_voter().await => {
             Some("a voter that the quorum needs may have been added, but was not started".into())

@@ -8,26 +8,31 @@ use anyhow::Context as _;
 use checker::history::{FaultAction, FaultPhase};
 use futures_util::future::BoxFuture;
 use scenarios::plan::{Action, Plan};
-use scenarios::stores::{Feature, lacks};
 use tokio::sync::watch;
 
 use super::decided::EarlyEnd;
 use super::failure::unless_store_fails;
 use super::phases::{LiveRun, TrafficEnd, Workload, conduct};
 use super::progress::Progress;
+use crate::crash::Focus;
 use crate::nemesis::{ClientControl, Nemesis, Schedule, Tally};
 use crate::sealer::Sealer;
 use crate::workload::admin::Admin;
-use crate::workload::traffic::{BudgetPace, Cleanup, ClientPool, Gate, Seen, Shared};
+use crate::workload::traffic::{BudgetPace, Cleanup, ClientPool, Gate, Shared};
 use crate::workload::{content, hangs, status_poller};
 
 /// How much longer traffic may last if no client request has succeeded, which would make the run inconclusive.
 const FIRST_RESPONSE_LIMIT: Duration = Duration::from_secs(10);
 
 /// Takes a run through its phases, with the plan's traffic.
-pub async fn phases(plan: &Plan, admin: &Admin, progress: &Progress) -> anyhow::Result<Tally> {
+pub async fn phases(
+    plan: &Plan,
+    admin: &Admin,
+    focus: Option<&Focus>,
+    progress: &Progress,
+) -> anyhow::Result<Tally> {
     let plan = &plan.rewound();
-    let phases = conduct_planned(plan, admin, progress);
+    let phases = conduct_planned(plan, admin, focus, progress);
     Ok(unless_store_fails(admin, plan, phases)
         .await?
         .unwrap_or_default())
@@ -36,11 +41,15 @@ pub async fn phases(plan: &Plan, admin: &Admin, progress: &Progress) -> anyhow::
 fn conduct_planned<'a>(
     plan: &'a Plan,
     admin: &'a Admin,
+    focus: Option<&'a Focus>,
     progress: &'a Progress,
 ) -> BoxFuture<'a, anyhow::Result<Tally>> {
     Box::pin(async move {
         content::track_stray_keys(admin, plan);
-        let mut traffic = PlannedTraffic::default();
+        let mut traffic = PlannedTraffic {
+            focus,
+            ..PlannedTraffic::default()
+        };
         let mut tally = conduct(plan, admin, progress, &mut traffic).await?;
         tally += traffic.tally;
         Ok(tally)
@@ -48,14 +57,15 @@ fn conduct_planned<'a>(
 }
 
 #[derive(Default)]
-struct PlannedTraffic {
+struct PlannedTraffic<'a> {
+    focus: Option<&'a Focus>,
     gate: Gate,
     tally: Tally,
     /// Set once the traffic is complete, with the result of its steps. Their error waits until the clients are drained.
     finished: Option<(Clients, anyhow::Result<()>)>,
 }
 
-impl Workload for PlannedTraffic {
+impl Workload for PlannedTraffic<'_> {
     fn control(&self) -> ClientControl {
         ClientControl::Gated(self.gate.clone())
     }
@@ -83,7 +93,7 @@ impl Workload for PlannedTraffic {
         let mut schedule = Schedule::new(plan, admin.cluster(), Some(clients.pool.clone()));
         let mut early_end = None;
         let walked = tokio::select! {
-            end = Box::pin(EarlyEnd::wait(admin, &nemesis, plan)) => {
+            end = Box::pin(EarlyEnd::wait(admin, &nemesis, plan, self.focus)) => {
                 early_end = Some(end?);
                 Ok(())
             }
@@ -94,7 +104,7 @@ impl Workload for PlannedTraffic {
         progress.long_run().set_traffic_end(None);
         self.tally = schedule.tally;
         if early_end.is_none() && walked.is_ok() {
-            early_end = Box::pin(EarlyEnd::find(admin, &nemesis, plan)).await?;
+            early_end = Box::pin(EarlyEnd::find(admin, &nemesis, plan, self.focus)).await?;
         }
         let has_failed_segment = sealer.has_failed().await?;
         if let Some(end) = early_end {
@@ -134,22 +144,8 @@ impl Clients {
             ..
         } = *live;
         let (stop, stopped) = watch::channel(false);
-        let shared = Shared {
-            stop: stopped,
-            gate: gate.with_pace(BudgetPace::start(admin.cluster(), plan)),
-            counters: progress.counters(),
-            leases: Arc::default(),
-            revoked: watch::Sender::default(),
-            seen: Arc::new(
-                Seen::after_preload(admin.preloaded().revision)
-                    .with_writes(admin.recent_writes())
-                    .with_cues(admin.cues())
-                    .with_restores(admin.cluster().restores().clone()),
-            ),
-            streams: Arc::new((!lacks(plan, Feature::RangeStream)).into()),
-            confirms_in_order: plan.store.is_started_directly(),
-            has_serializable: !lacks(plan, Feature::Serializable),
-        };
+        let gate = gate.with_pace(BudgetPace::start(admin.cluster(), plan));
+        let shared = Shared::new(plan, admin, stopped, gate, progress.counters());
         let pool = Arc::new(ClientPool::new(plan, admin, &shared));
         pool.start(&plan.traffic)?;
         pool.start_listers(plan.traffic.preload_listers);
@@ -188,7 +184,7 @@ impl Clients {
         let steps = Box::pin(steps);
         // A step that has begun is not dropped, since its requests must be recorded.
         let stop_at_shortage = async {
-            admin.cluster().wait_for_shortage().await;
+            admin.cluster().host().wait_for_shortage().await;
             self.stop.send_replace(true);
             nemesis.stop().await;
             std::future::pending().await
@@ -217,8 +213,8 @@ impl Clients {
     async fn end(&self, live: &LiveRun<'_>) -> anyhow::Result<()> {
         self.pool.join().await?;
         let (cluster, recorder) = (live.admin.cluster(), live.admin.recorder());
-        cluster.end_traffic();
-        if let Some(why) = cluster.shortage() {
+        cluster.host().end_traffic();
+        if let Some(why) = cluster.host().shortage() {
             let why = format!("traffic was stopped early, since {why}");
             let step = live.plan.first_unplanned_step();
             recorder

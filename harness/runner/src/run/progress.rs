@@ -20,7 +20,6 @@ const LONG: Duration = Duration::from_secs(10);
 
 /// The time from a progress line at `elapsed` to the next, if the output is not a terminal. It doubles, so that a log
 /// stays short. It stops at five minutes, since some CI systems end a job that is silent for ten.
-#[doc(hidden)]
 pub fn log_interval(elapsed: Duration) -> Duration {
     elapsed.clamp(Duration::from_secs(60), Duration::from_secs(300))
 }

@@ -21,14 +21,14 @@ use crate::judging::sealed as segments;
 use crate::system::console::errln;
 use crate::system::output;
 use crate::system::output::OutputKind;
-pub use crate::system::output::{if_readable, write_own as write_whole};
 
 /// The file in `--out` that lists the runs of the last `gauntlet run`.
 pub const SUMMARY: &str = "summary.json";
 
 /// Everything that gauntlet puts at the top of a run directory.
-const CONTENTS: [&str; 26] = [
+const CONTENTS: [&str; 27] = [
     crate::crash::KEPT_STATE,
+    reports::KNOWN_FILE,
     segments::SEGMENTS_DIR,
     segments::START_COMPRESSED,
     segments::SUMMARIES,
@@ -279,7 +279,7 @@ mod tests {
         for trap in ["report.html", "report.part"] {
             std::os::unix::fs::symlink(&mine, dir.path().join(trap)).unwrap();
         }
-        write_whole(&path, b"theirs").unwrap();
+        crate::system::output::write_own(&path, b"theirs").unwrap();
         assert_eq!(std::fs::read(&mine).unwrap(), b"mine");
         assert_eq!(std::fs::read(&path).unwrap(), b"theirs");
         let mode = |path| std::fs::metadata(path).unwrap().permissions().mode();

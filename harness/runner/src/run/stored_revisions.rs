@@ -20,7 +20,7 @@ pub(super) async fn record(cluster: &Cluster, recorder: &Recorder) -> anyhow::Re
     let dir = cluster.options().dir.clone();
     let mut has_removed_member = false;
     for (name, _) in member_dirs(&dir) {
-        has_removed_member |= cluster.was_removed(&name).await;
+        has_removed_member |= cluster.roster().was_removed(&name).await;
     }
     let lists = tokio::task::spawn_blocking(move || read_all(&dir)).await?;
     let lists = if has_removed_member {

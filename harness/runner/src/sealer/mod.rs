@@ -126,7 +126,7 @@ impl Sealer {
         let _watchers = gate.hold_watchers().await;
         self.wait_until_passed(state.sealed).await?;
         let began = Instant::now();
-        let gateway = admin.cluster().gateway();
+        let gateway = admin.cluster().host().gateway();
         gateway.inspect(|gateway| gateway.set_probing(true));
         let boundary = wind_down::read_boundary(admin, plan, healed).await?;
         gateway.inspect(|gateway| gateway.set_probing(false));
@@ -170,7 +170,7 @@ impl Sealer {
     /// Moves the open segment's files to `segments/<number>`.
     async fn rotate(&self, plan: &Plan, boundary: Boundary, number: u32) -> anyhow::Result<()> {
         let (recorder, sealed) = (self.admin.recorder(), files::path(&self.dir, number));
-        self.admin.cluster().record_fatal_lines().await?;
+        self.admin.cluster().storage().record_evidence().await?;
         std::fs::create_dir_all(&sealed)
             .with_context(|| format!("cannot create {}", sealed.display()))?;
         write_own(&sealed.join("plan.toml"), plan.to_toml().as_bytes())?;
@@ -179,7 +179,7 @@ impl Sealer {
         files::remove_if_present(&self.dir.join(files::START_COMPRESSED))?;
         let (at, mut last) = (rotated.end(), Vec::new());
         // Only now can the list cover every response in the rotated files.
-        if let Some(gateway) = self.admin.cluster().gateway()
+        if let Some(gateway) = self.admin.cluster().host().gateway()
             && let Some(own) = gateway.take_revisions().await
         {
             last.push(ObservationRecord::OwnRevisions(OwnRevisions { at, ..own }));
@@ -192,11 +192,11 @@ impl Sealer {
     /// database would otherwise grow until it reaches its quota.
     async fn compact(&self, plan: &Plan, revision: i64) -> anyhow::Result<()> {
         let (cluster, (_, compacted)) = (self.admin.cluster(), self.clients.seen.revisions());
-        if compacted >= revision || cluster.is_shared() || lacks(plan, Feature::Compact) {
+        if compacted >= revision || cluster.host().is_shared() || lacks(plan, Feature::Compact) {
             return Ok(());
         }
         let physical = false;
-        if let Some(member) = cluster.serving().await.first() {
+        if let Some(member) = cluster.roster().serving().await.first() {
             let compact = Request::Compact { revision, physical };
             self.admin
                 .ask(Purpose::WindDown, 0, member, compact)

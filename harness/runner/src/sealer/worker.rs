@@ -63,7 +63,6 @@ impl Worker {
 }
 
 /// Checks a sealed segment as a run does, and returns whether the run goes on.
-#[doc(hidden)]
 pub fn check_sealed(run: &Path, number: u32) -> anyhow::Result<bool> {
     let status = check(run, number, u64::MAX, &mut None, &LongRun::default())?;
     Ok(matches!(status, Status::Passed(_)))

@@ -16,7 +16,9 @@
 
 use std::path::{Path, PathBuf};
 
-use dialect::wording::{self, Wordings};
+use crate::dialect::wording;
+use crate::dialect::wording::Wordings;
+use deploy::secrets;
 use install::{FlagSet, InstallError};
 use scenarios::plan::{StoreKind, StorePin};
 use scenarios::stores::file::StoreFile;
@@ -109,7 +111,13 @@ pub(super) fn resolve_file(
     if file.single {
         lacks.add(CLUSTER_FEATURES);
     }
-    if file.is_deployment() {
+    secrets::note_literal_passwords(&text);
+    // A deployment's plan has no commands.
+    let has_password = file
+        .command
+        .as_deref()
+        .is_some_and(secrets::has_literal_password);
+    if file.is_deployment() || has_password {
         return deployed::resolve(path, &file, lacks).map_err(|error| wrong(format!("{error:#}")));
     }
     let command = file.command.as_deref();

@@ -145,18 +145,9 @@ fn connects_to_service(deployment: &Deployment, command: &Template) -> bool {
 }
 
 /// Describes a cluster that is already running. Each run uses a new prefix under `key_prefix`. Features that affect the
-/// whole cluster are used only if they are in `allowed`. Fails if an endpoint does not respond.
+/// whole cluster are used only if they are in `allowed`. `write_budget` is the user's limit on the bytes that all runs
+/// together may write. Fails if an endpoint does not respond.
 pub fn running_cluster(
-    options: ConnectOptions,
-    key_prefix: &str,
-    allowed: &[Feature],
-    without: &[String],
-) -> anyhow::Result<Subject> {
-    running_cluster_with_budget(options, key_prefix, allowed, without, None)
-}
-
-/// Like [`running_cluster`], with the user's limit on the bytes that all runs together may write.
-pub fn running_cluster_with_budget(
     options: ConnectOptions,
     key_prefix: &str,
     allowed: &[Feature],
@@ -165,7 +156,7 @@ pub fn running_cluster_with_budget(
 ) -> anyhow::Result<Subject> {
     let mut lacks =
         Without::of_names(without).map_err(|error| usage(format!("--without: {error}")))?;
-    let connecting = RunningCluster::connect_with_budget(
+    let connecting = RunningCluster::connect(
         options,
         key_prefix.to_owned(),
         allowed.to_vec(),

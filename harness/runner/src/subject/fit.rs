@@ -17,7 +17,7 @@
 //! TTL, and lease checkpoints.
 
 use install::{FlagSet, Spelling};
-use scenarios::plan::{Action, ConfiguredBy, ListenerKind, Plan, StoreKind};
+use scenarios::plan::{Action, ConfiguredBy, ListenerKind, Note, Plan, StoreKind};
 use scenarios::stores::flags;
 use scenarios::workloads::is_tuning_flag;
 
@@ -41,7 +41,6 @@ const DEFAULT_TIMING: (u64, u64) = (100, 1000);
 const DEFAULT_SNAPSHOT_COUNT: u64 = 10_000;
 
 /// The note of a plan whose store cannot have its constants shrunk.
-#[doc(hidden)]
 pub const SHRINK_LEFT_OUT: &str = "`shrink`, which needs etcd's own executable, without a wrapper";
 
 /// A flag that a plan needs and one of its binaries does not accept.
@@ -178,9 +177,9 @@ fn use_default(plan: &mut Plan, flag: &str) {
         }
         _ => &[],
     };
-    for (name, value) in &mut plan.drawn {
-        if fields.contains(&name.as_str()) {
-            *value = format!("etcd's default (no {flag})");
+    for note in &mut plan.notes {
+        if fields.contains(&note.name()) {
+            *note = Note::chosen(note.name(), format!("etcd's default (no {flag})"));
         }
     }
 }
@@ -191,6 +190,7 @@ fn has_step(plan: &Plan, matches: impl Fn(&Action) -> bool) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use scenarios::plan::Omission;
     use scenarios::{Overrides, Scenario};
 
     use super::*;
@@ -227,8 +227,8 @@ mod tests {
 
     #[test]
     fn the_plan_says_that_a_script_is_not_shrunk() {
-        assert!(fit("shrink = true", "--none").0.left_out()[0].contains("shrink"));
-        assert!(fit("", "--none").0.left_out().is_empty());
+        assert!(fit("shrink = true", "--none").0.omissions(Omission::Part)[0].contains("shrink"));
+        assert!(fit("", "--none").0.omissions(Omission::Part).is_empty());
     }
 
     #[test]
@@ -254,7 +254,11 @@ mod tests {
             let scenario = scenarios::find(name).unwrap();
             let mut plan = scenarios::plan(&scenario, 1, &Overrides::default()).unwrap();
             assert_eq!(fit_flags(&mut plan, [&subject.program], |_| true), []);
-            assert!(plan.omitted_flags().concat().contains("catchup-entries"));
+            assert!(
+                plan.omissions(Omission::Flag)
+                    .concat()
+                    .contains("catchup-entries")
+            );
             assert!(!plan.cluster.flags.concat().contains("catchup-entries"));
         }
     }

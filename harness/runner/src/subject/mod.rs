@@ -21,7 +21,7 @@ use scenarios::stores::{Feature, Without, flags};
 use semver::Version;
 
 pub(crate) use self::deployed::fit_topology;
-pub use self::deployed::{running_cluster, running_cluster_with_budget};
+pub use self::deployed::running_cluster;
 pub use self::fit::{SHRINK_LEFT_OUT, enable_assertions, fit_flags};
 pub(crate) use self::gates::{gate_flags, gate_name};
 pub use self::variations::{new_gates, variations};
@@ -68,7 +68,7 @@ impl SubjectError {
     }
 
     /// Whether the machine did not let the store's binary state its version.
-    pub fn is_machine_problem(&self) -> bool {
+    pub(crate) fn is_machine_problem(&self) -> bool {
         matches!(self, Self::Install(InstallError::Machine { .. }))
     }
 
@@ -146,7 +146,7 @@ fn embedded() -> Result<(StorePin, Program), SubjectError> {
 }
 
 /// Returns an error message for each of the plan's flags that the embedded store does not support.
-pub fn unknown_flags(plan: &Plan) -> Vec<String> {
+pub(crate) fn unknown_flags(plan: &Plan) -> Vec<String> {
     if plan.store.kind != StoreKind::Embedded {
         return Vec::new();
     }

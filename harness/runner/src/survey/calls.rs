@@ -2,12 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use client::caller::Caller;
 use client::calls::Call;
 use client::rpc::{Credentials, Session};
 use futures_util::future::try_join_all;
 use serde_json::Value;
 
-use super::caller::{Caller, Reply, UnknownOutcome, is_inconclusive, is_load_error};
+use super::exchange::{Reply, UnknownOutcome, is_inconclusive, is_load_error, log_in, send};
 use super::facts::{Observation, Values};
 use super::normalise::{Normaliser, flatten};
 use super::requests::{RequestRow, Section};
@@ -43,11 +44,9 @@ const COMPACTION_LIMIT: Duration = Duration::from_secs(4);
 
 impl Survey<'_> {
     pub(super) async fn caller(&self, user: Option<&'static str>) -> anyhow::Result<Caller> {
-        let mut caller = Caller {
-            session: self.session.clone(),
-            user,
-        };
-        caller.log_in(self).await?;
+        let recorder = self.admin.recorder().clone();
+        let mut caller = Caller::new(self.session.clone(), recorder, self.member, user);
+        log_in(&mut caller).await?;
         Ok(caller)
     }
 
@@ -66,7 +65,7 @@ impl Survey<'_> {
         observed: &mut Vec<Observation>,
     ) -> anyhow::Result<()> {
         let mut root = self.root().await?;
-        let waits = self.admin.cluster().waits().await;
+        let waits = self.admin.cluster().host().waits().await;
         let mut users = vec![(None, self.describe_anonymous())];
         if self.can_log_in() {
             self.create_users(&mut root).await?;
@@ -116,16 +115,11 @@ impl Survey<'_> {
         row: RequestRow,
         how: &str,
     ) -> anyhow::Result<Vec<Observation>> {
-        let (mut caller, variables) = (
-            Caller {
-                session,
-                user: None,
-            },
-            self.variables(self.revision),
-        );
+        let mut caller = Caller::new(session, self.admin.recorder().clone(), self.member, None);
+        let variables = self.variables(self.revision);
         Ok(
             match self
-                .unless_blocked(caller.send(self, row, &variables))
+                .unless_blocked(send(&mut caller, row, &variables))
                 .await
                 .transpose()?
             {
@@ -219,7 +213,7 @@ impl Survey<'_> {
         row: RequestRow,
         variables: &[(&str, String)],
     ) -> anyhow::Result<Reply> {
-        let reply = caller.send(self, row, variables).await?;
+        let reply = send(caller, row, variables).await?;
         if is_inconclusive(&reply) {
             return Err(UnknownOutcome(row.title()).into());
         }

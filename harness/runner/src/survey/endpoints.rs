@@ -9,7 +9,7 @@ use futures_util::future::{join_all, try_join_all};
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
-use super::caller::is_load_error;
+use super::exchange::is_load_error;
 use super::facts::{Observation, Values};
 use super::metrics::Scrape;
 use super::normalise::Normaliser;
@@ -109,9 +109,9 @@ impl Survey<'_> {
         if let Some((_, address)) = peer {
             let endpoint = Endpoint {
                 address: address.to_owned(),
-                ..cluster.endpoint(self.member).await?
+                ..cluster.roster().endpoint(self.member).await?
             };
-            let (_, endpoint) = cluster.tls_identities(&endpoint).swap_remove(0);
+            let (_, endpoint) = cluster.roster().tls_identities(&endpoint).swap_remove(0);
             clients.push((HttpClient::new(&endpoint)?, PEER_PAGES, "on its peer port"));
         }
         let mut requests = Vec::new();
@@ -136,10 +136,10 @@ impl Survey<'_> {
     /// Sends a request through every listener, with every TLS identity.
     pub(super) async fn observe_listeners(&self) -> anyhow::Result<Vec<Observation>> {
         let cluster = self.admin.cluster();
-        let listeners = cluster.listeners(self.member).await?;
+        let listeners = cluster.roster().listeners(self.member).await?;
         let mut requests = Vec::new();
         for listener in &listeners {
-            for (identity, endpoint) in cluster.tls_identities(&listener.endpoint) {
+            for (identity, endpoint) in cluster.roster().tls_identities(&listener.endpoint) {
                 requests.push(self.observe_listener(listener, identity, endpoint));
             }
         }

@@ -50,7 +50,6 @@ struct Line {
 
 /// What the surveys of a run recorded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Surveyed {
     /// The values by context and ID. A context may have none. If it was observed repeatedly, the first observation counts.
     pub contexts: BTreeMap<String, BTreeMap<String, String>>,

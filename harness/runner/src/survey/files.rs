@@ -4,27 +4,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
+use walkdir::WalkDir;
+
 use super::facts::Values;
 
 /// The mode of every file and directory below `dir`. A name's index becomes `*`, as in `member/wal/*.wal`. If
 /// the files of one pattern have different modes, all are listed.
 pub(super) fn list(dir: &Path) -> Values {
     let mut modes = BTreeMap::<_, BTreeSet<_>>::new();
-    let mut pending = vec![(dir.to_owned(), String::new())];
-    while let Some((dir, prefix)) = pending.pop() {
-        for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
-            // The member may have removed the file meanwhile.
-            let Ok(metadata) = entry.metadata() else {
-                continue;
-            };
-            let path = format!("{prefix}{}", pattern(&entry.file_name().to_string_lossy()));
-            let mode = format!("{:04o}", metadata.permissions().mode() & 0o7777);
-            let id = format!("file:{path}:mode");
-            modes.entry(id).or_default().insert(mode);
-            if metadata.is_dir() {
-                pending.push((entry.path(), format!("{path}/")));
-            }
-        }
+    for entry in WalkDir::new(dir).min_depth(1).into_iter().flatten() {
+        // The member may have removed the file meanwhile.
+        let Ok(metadata) = entry.path().symlink_metadata() else {
+            continue;
+        };
+        let names = entry.relative_path().iter();
+        let names: Vec<_> = names.map(|name| pattern(&name.to_string_lossy())).collect();
+        let mode = format!("{:04o}", metadata.permissions().mode() & 0o7777);
+        let id = format!("file:{}:mode", names.join("/"));
+        modes.entry(id).or_default().insert(mode);
     }
     let join = |(id, modes)| (id, Vec::from_iter(modes).join(", "));
     modes.into_iter().map(join).collect()

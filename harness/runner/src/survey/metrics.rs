@@ -111,7 +111,7 @@ pub(super) struct Scrape(BTreeMap<String, Sample>);
 impl Scrape {
     pub(super) fn parse(page: &str, names: &StableNames) -> Self {
         let mut samples = BTreeMap::new();
-        for sample in measure::metric_samples(page) {
+        for sample in checker::measure::metric_samples(page) {
             let (series, stability) = (sample.series, stability(sample.series));
             // Every status code of every call has a series, and so have the cluster's earlier versions.
             let is_unused = sample.value == 0.0

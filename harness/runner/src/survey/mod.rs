@@ -3,9 +3,9 @@
 //! A survey judges nothing. A comparison of two builds reads the values of both as [`Surveyed`]. Requests that can change the store
 //! are also recorded in the history, and are checked like any client's.
 
-mod caller;
 mod calls;
 mod endpoints;
+mod exchange;
 mod facts;
 mod files;
 mod metrics;
@@ -25,7 +25,7 @@ use scenarios::plan::SurveyScope;
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
-use self::caller::UnknownOutcome;
+use self::exchange::UnknownOutcome;
 pub(crate) use self::facts::FILE;
 use self::facts::Observation;
 pub use self::facts::{Fact, Surveyed, read};
@@ -80,11 +80,11 @@ pub(crate) fn run<'a>(
     Box::pin(async move {
         let cluster = admin.cluster();
         ensure!(
-            cluster.is_running(member).await,
+            cluster.roster().is_running(member).await,
             "{member} is down: restart it first"
         );
         ensure!(
-            !cluster.is_paused(member).await,
+            !cluster.roster().is_paused(member).await,
             "{member} is paused: resume it first"
         );
         let mut survey = Survey::new(admin, member, state).await?;
@@ -113,17 +113,20 @@ impl<'a> Survey<'a> {
     async fn new(admin: &'a Admin, member: &'a str, state: &str) -> anyhow::Result<Self> {
         let cluster = admin.cluster();
         let mut names = StableNames::default();
-        for name in cluster.names_with_removed().await {
-            let id = cluster.id(&name).await;
+        for name in cluster.roster().names_with_removed().await {
+            let id = cluster.roster().id(&name).await;
             if id != 0 {
                 names.add(id, &name);
                 names.add(format!("{id:x}"), &name);
             }
-            names.add(cluster.peer_port(&name).await, format!("{name}-peer"));
-            let listeners = cluster.listeners(&name).await?.into_iter();
+            names.add(
+                cluster.roster().peer_port(&name).await,
+                format!("{name}-peer"),
+            );
+            let listeners = cluster.roster().listeners(&name).await?.into_iter();
             let endpoints = listeners.map(|listener| (listener.label, listener.endpoint));
             for (label, endpoint) in
-                endpoints.chain([("client", cluster.client_endpoint(&name).await?)])
+                endpoints.chain([("client", cluster.roster().client_endpoint(&name).await?)])
             {
                 names.add(
                     endpoint.address.rsplit(':').next().unwrap_or_default(),
@@ -131,21 +134,21 @@ impl<'a> Survey<'a> {
                 );
             }
         }
-        let voters = cluster.voters().await;
+        let voters = cluster.roster().voters().await;
         Ok(Self {
             admin,
             member,
-            id: cluster.id(member).await,
-            peer_url: cluster.peer_url(member).await,
+            id: cluster.roster().id(member).await,
+            peer_url: cluster.roster().peer_url(member).await,
             context: format!("{member} {state}"),
             is_voter: voters.iter().any(|voter| voter == member),
-            has_quorum: 2 * cluster.serving().await.len() > voters.len()
-                && !cluster.is_cut_off(member).await,
+            has_quorum: 2 * cluster.roster().serving().await.len() > voters.len()
+                && !cluster.roster().is_cut_off(member).await,
             has_cluster_version: false,
             revision: 0,
             names,
-            session: Session::new(&cluster.endpoint(member).await?)?,
-            http: HttpClient::new(&cluster.http_endpoint(member).await?)?,
+            session: Session::new(&cluster.roster().endpoint(member).await?)?,
+            http: HttpClient::new(&cluster.roster().http_endpoint(member).await?)?,
         })
     }
 
@@ -243,7 +246,12 @@ impl<'a> Survey<'a> {
     }
 
     async fn observe_files(&self) -> anyhow::Result<Observation> {
-        let dir = self.admin.cluster().visible_data_dir(self.member).await?;
+        let dir = self
+            .admin
+            .cluster()
+            .storage()
+            .visible_data_dir(self.member)
+            .await?;
         Ok(self.observation("in its data directory", files::list(&dir)))
     }
 

@@ -8,7 +8,7 @@ use client::rpc::Session;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use super::caller::OpenStream;
+use super::exchange::OpenStream;
 use super::facts::Observation;
 use super::requests::RequestRow;
 use super::{BLOCKED_DELAY, NO_RESPONSE, POLL, RESPONSE_LIMIT, SETTLE_LIMIT, Survey};
@@ -31,10 +31,11 @@ impl Survey<'_> {
     ) -> anyhow::Result<()> {
         let cluster = self.admin.cluster();
         let process = cluster
+            .host()
             .process(self.member)
             .await
             .context("a survey needs a local member")?;
-        let address = cluster.endpoint(self.member).await?.address;
+        let address = cluster.roster().endpoint(self.member).await?.address;
         let session = self.root().await?.session;
         let mut streams = Vec::new();
         for row in STREAMS {

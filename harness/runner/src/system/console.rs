@@ -52,7 +52,6 @@ pub fn err(text: Arguments<'_>) {
 }
 
 /// A path as it is printed: relative to the working directory, if it is below it and then does not look like a flag.
-#[doc(hidden)]
 pub fn short_path(path: &Path) -> &Path {
     let current = std::env::current_dir().unwrap_or_default();
     match path.strip_prefix(current) {

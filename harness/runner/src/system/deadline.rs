@@ -4,12 +4,10 @@ use std::time::Instant;
 
 use tokio::sync::watch;
 
+use super::signals;
+
 /// Takes the place of a signal's name.
 pub const NAME: &str = "the time limit";
-
-tokio::task_local! {
-    static CURRENT: Deadline;
-}
 
 /// Clones share their time. By default there is none.
 #[derive(Clone, Debug, Default)]
@@ -24,21 +22,22 @@ impl Deadline {
         *self.0.borrow()
     }
 
-    /// Calls `run`. At the deadline, its runs end as they do at a signal.
-    pub fn limit<T>(&self, run: impl FnOnce() -> T) -> T {
-        CURRENT.sync_scope(self.clone(), run)
-    }
-}
-
-/// Waits for the deadline of the enclosing [`Deadline::limit`]. Without one, it never returns.
-pub(super) async fn passed() {
-    let deadline = CURRENT.try_with(Deadline::clone).unwrap_or_default();
-    let mut changes = deadline.0.subscribe();
-    loop {
-        let end = *changes.borrow_and_update();
+    /// Waits for a signal or for the deadline, and returns its name. A run ends in the same way at either.
+    pub(crate) async fn wait_or_signal(&self) -> &'static str {
         tokio::select! {
-            Some(()) = async { tokio::time::sleep_until(end?.into()).await; Some(()) } => return,
-            _ = changes.changed() => {}
+            name = signals::ended() => name,
+            () = self.wait() => NAME,
+        }
+    }
+
+    async fn wait(&self) {
+        let mut changes = self.0.subscribe();
+        loop {
+            let end = *changes.borrow_and_update();
+            tokio::select! {
+                Some(()) = async { tokio::time::sleep_until(end?.into()).await; Some(()) } => return,
+                _ = changes.changed() => {}
+            }
         }
     }
 }
@@ -53,15 +52,11 @@ mod tests {
     fn a_deadline_that_is_set_later_ends_a_run_that_is_waiting() {
         let deadline = Deadline::default();
         let run = async {
-            let mut passed = Box::pin(passed());
+            let mut passed = Box::pin(deadline.wait());
             assert!((&mut passed).now_or_never().is_none());
             deadline.set(Some(Instant::now()));
             tokio::time::timeout(std::time::Duration::from_secs(60), passed).await
         };
-        assert!(
-            deadline
-                .limit(|| crate::system::runtime(1).unwrap().block_on(run))
-                .is_ok()
-        );
+        assert!(crate::system::runtime(1).unwrap().block_on(run).is_ok());
     }
 }

@@ -4,7 +4,6 @@
 pub(crate) mod capability;
 pub(crate) mod capacity;
 pub mod console;
-#[doc(hidden)]
 pub mod deadline;
 pub mod output;
 pub mod signals;

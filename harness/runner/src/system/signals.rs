@@ -16,6 +16,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
 use crate::system::console::errln;
+use crate::system::deadline::Deadline;
 
 /// How long a command may take to save its results, after a signal and any deferred work.
 const GRACE: Duration = Duration::from_secs(5);
@@ -34,16 +35,8 @@ static SIGNALS: LazyLock<watch::Sender<&str>> = LazyLock::new(|| {
     watch::Sender::new("")
 });
 
-/// Waits for a signal, unless one has already arrived, and returns its name. The caller must shut down. The run's
-/// deadline, if it has one, counts as a signal.
+/// Waits for a signal, unless one has already arrived, and returns its name. The caller must shut down.
 pub async fn ended() -> &'static str {
-    tokio::select! {
-        name = signalled() => name,
-        () = super::deadline::passed() => super::deadline::NAME,
-    }
-}
-
-async fn signalled() -> &'static str {
     if INTERCEPTED.load(Ordering::Relaxed) {
         return std::future::pending().await;
     }
@@ -106,8 +99,10 @@ impl Drop for DeferredExit {
     }
 }
 
-/// Runs a check that cannot be cancelled. After a signal, abandons it to its thread and returns the signal's name.
+/// Runs a check that cannot be cancelled. After a signal or the deadline, abandons it to its thread and returns the
+/// signal's name.
 pub(crate) async fn abandon_on_signal<T: Send + 'static>(
+    deadline: &Deadline,
     check: impl FnOnce() -> anyhow::Result<T> + Send + 'static,
 ) -> Result<anyhow::Result<T>, &'static str> {
     let _held = held();
@@ -117,7 +112,7 @@ pub(crate) async fn abandon_on_signal<T: Send + 'static>(
     thread::spawn(move || drop(sender.send(meter.measure(check))));
     let result = tokio::select! {
         result = &mut receiver => result,
-        name = ended() => timeout(CHECK_GRACE, receiver).await.map_err(|_| name)?,
+        name = deadline.wait_or_signal() => timeout(CHECK_GRACE, receiver).await.map_err(|_| name)?,
     };
     Ok(result.unwrap_or_else(|_| Err(anyhow::anyhow!("the check panicked"))))
 }
@@ -147,7 +142,7 @@ pub fn exit(signal: &'static str) -> ! {
 const DEBOUNCE: Duration = Duration::from_millis(500);
 
 /// Whether this process ignores SIGHUP, as under `nohup`. SIGHUP is the lowest bit of the mask of ignored signals.
-pub fn ignores_hangup() -> bool {
+pub(crate) fn ignores_hangup() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok())

@@ -79,9 +79,10 @@ impl Tap {
         };
         match change {
             ClusterChange::Auth { .. } => admin.expect_auth_changes(),
-            ClusterChange::MemberRemove { id } => match admin.cluster().name_of(*id).await {
+            ClusterChange::MemberRemove { id } => match admin.cluster().roster().name_of(*id).await
+            {
                 // This fails only if the member has just been removed.
-                Some(name) => drop(admin.cluster().expect_end(&name).await),
+                Some(name) => drop(admin.cluster().host().expect_end(&name).await),
                 // This is the last chance to see whether the command has started the member.
                 None => self.reconcile_members(&admin).await,
             },
@@ -103,7 +104,7 @@ impl Tap {
             }
             ClusterChange::Auth { enabled } if end.is_ok() => admin.set_auth_on(enabled),
             ClusterChange::MemberRemove { id } if end.is_ok() => {
-                if let Some(name) = admin.cluster().name_of(id).await {
+                if let Some(name) = admin.cluster().roster().name_of(id).await {
                     follow_removal(&admin, &name).await;
                 }
             }
@@ -138,7 +139,7 @@ impl Tap {
                 .record_unmodelled(changed_at, what, UnmodelledEffect::Anything)
                 .await;
         };
-        let names = admin.cluster().names().await;
+        let names = admin.cluster().roster().names().await;
         for name in &names {
             if members.iter().all(|member| member.name != *name) {
                 follow_removal(admin, name).await;

@@ -34,8 +34,8 @@ impl TestCluster {
     pub async fn endpoints(&self) -> anyhow::Result<Vec<String>> {
         let cluster = self.admin.cluster();
         let mut urls = Vec::new();
-        for member in cluster.names().await {
-            let endpoint = cluster.client_endpoint(&member).await?;
+        for member in cluster.roster().names().await {
+            let endpoint = cluster.roster().client_endpoint(&member).await?;
             urls.push(format!("http://{}", endpoint.address));
         }
         Ok(urls)

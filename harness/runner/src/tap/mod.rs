@@ -131,6 +131,7 @@ impl Tap {
             .await;
         admin
             .cluster()
+            .network()
             .observe_clients(Arc::new(TapObserver(self.clone())));
         let tap = self.clone();
         let poller = tokio::spawn(async move {
@@ -147,11 +148,11 @@ impl Tap {
 
     /// Records that the user's command has exited or is being stopped, and looks up any membership changes that it
     /// made.
-    pub async fn command_exited(&self) {
+    pub(crate) async fn command_exited(&self) {
         self.record_exits().await;
         self.forget_processes().await;
         if let Some(admin) = self.admin() {
-            admin.cluster().mark_terminated_members_down().await;
+            admin.cluster().host().mark_terminated_members_down().await;
             self.reconcile_members(&admin).await;
         }
     }

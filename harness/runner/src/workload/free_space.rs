@@ -17,7 +17,7 @@ pub(crate) async fn make_room(admin: &Admin, voter: &str) -> anyhow::Result<()> 
         let physical = true;
         ask(voter, Request::Compact { revision, physical }).await?;
     }
-    let members = admin.cluster().serving().await;
+    let members = admin.cluster().roster().serving().await;
     for member in &members {
         let defragment = Request::Maintenance(MaintenanceRequest::Defragment);
         ask(member, defragment).await?;
@@ -42,7 +42,7 @@ pub(crate) async fn is_over_quota(
 ) -> anyhow::Result<bool> {
     let quota_of = |member: &str| plan.cluster.parsed_flags_of(member).quota();
     let over = |(status, quota): (StatusResponse, i64)| status.db_size + PAGE > quota;
-    let mut members = admin.cluster().serving().await;
+    let mut members = admin.cluster().roster().serving().await;
     members.retain(|other| quota_of(other) != quota_of(member));
     members.push(member.to_owned());
     for member in &members {

@@ -54,15 +54,15 @@ pub(crate) async fn wait_for_hang(admin: &Admin, plan: &Plan) -> anyhow::Result<
     let mut timeouts: BTreeMap<String, u32> = BTreeMap::new();
     tokio::time::sleep(FIRST_PROBE).await;
     loop {
-        let waits = cluster.waits().await;
+        let waits = cluster.host().waits().await;
         let stuck = stuck_members(&admin, Duration::MAX).await?.into_iter();
         let counted = stuck.map(|member| {
             let count = timeouts.get(&member).map_or(1, |count| count + 1);
             (member, count)
         });
         timeouts = counted.collect();
-        let timeouts_max =
-            TIMEOUTS_MAX + (cluster.time_allowance().as_secs() / ASK_LIMIT.as_secs()) as u32;
+        let timeouts_max = TIMEOUTS_MAX
+            + (cluster.storage().time_allowance().as_secs() / ASK_LIMIT.as_secs()) as u32;
         if timeouts.is_empty() || waits.blames_machine() {
             timeouts.clear();
             tokio::time::sleep(PROBE_INTERVAL).await;
@@ -89,8 +89,8 @@ pub(crate) async fn wait_for_hang(admin: &Admin, plan: &Plan) -> anyhow::Result<
 /// Whether a quorum is running, and no member is paused or cut off.
 pub(crate) async fn can_serve(cluster: &Cluster) -> anyhow::Result<bool> {
     Ok(
-        2 * cluster.serving().await.len() > cluster.voters().await.len()
-            && !cluster.has_unreachable_member().await?,
+        2 * cluster.roster().serving().await.len() > cluster.roster().voters().await.len()
+            && !cluster.network().has_unreachable_member().await?,
     )
 }
 
@@ -99,7 +99,7 @@ pub(crate) async fn stuck_members(admin: &Admin, limit: Duration) -> anyhow::Res
     if !can_serve(admin.cluster()).await? {
         return Ok(Vec::new());
     }
-    let members = admin.cluster().serving().await;
+    let members = admin.cluster().roster().serving().await;
     let probes = members.into_iter().map(async |member| {
         let probe = tokio::time::timeout(limit, times_out(admin, &member)).await;
         anyhow::Ok(probe.unwrap_or(Ok(true))?.then_some(member))

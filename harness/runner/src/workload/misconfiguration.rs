@@ -82,7 +82,7 @@ pub(crate) fn has_untried_setting(plan: &Plan, member: &str) -> bool {
 /// Fails with [`Unresponsive`] if an added member with an untried setting has never served, and still does not.
 pub(crate) async fn ensure_added_members_serve(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
     let since = Instant::now();
-    for member in admin.cluster().joining().await {
+    for member in admin.cluster().roster().joining().await {
         // The liveness probes need the rest of their time.
         let limit = (LIVENESS_LIMIT / 2).saturating_sub(since.elapsed());
         if has_untried_setting(plan, &member) && admin.wait_ready(&member, limit).await.is_err() {
@@ -100,7 +100,7 @@ pub(crate) async fn describe_doubt(
 ) -> anyhow::Result<Option<String>> {
     // A member also depends on its peers' settings. Values are left out, since they may be secret.
     let mut names = BTreeSet::new();
-    for peer in admin.cluster().names().await {
+    for peer in admin.cluster().roster().names().await {
         for setting in suspect_settings(plan, &peer) {
             names.extend(setting.split('=').next().map(str::to_owned));
         }
@@ -139,7 +139,7 @@ async fn describe_read(admin: &Admin, member: &str) -> anyhow::Result<String> {
 async fn find_tls_error(cluster: &Cluster) -> Option<String> {
     let mut local = None;
     let mut remote = None;
-    for (member, path) in cluster.log_files().await {
+    for (member, path) in cluster.host().log_files().await {
         let Ok(mut log) = LogTail::open(&path, 0) else {
             continue;
         };

@@ -93,7 +93,7 @@ pub(crate) async fn write(
     let mut loader = Loader {
         admin,
         on_progress,
-        voters: admin.cluster().voters().await,
+        voters: admin.cluster().roster().voters().await,
         layout: layout(plan),
         is_large: plan.traffic.has_large_preload(),
         revision: 0,
@@ -101,7 +101,10 @@ pub(crate) async fn write(
     if loader.is_large {
         let record = ObservationRecord::Preload(loader.layout.clone());
         admin.recorder().observe(record).await?;
-        admin.cluster().note_data_bytes(loader.layout.bytes());
+        admin
+            .cluster()
+            .storage()
+            .note_data_bytes(loader.layout.bytes());
     }
     loader.write_keys().await?;
     loader.write_leases(plan).await?;

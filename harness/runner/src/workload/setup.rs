@@ -66,11 +66,11 @@ pub(crate) async fn set_up_with_progress(
         .await?;
     }
     // Learn the leader now, in case the plan's first step takes away the quorum.
-    for member in admin.cluster().names().await.iter().take(1) {
+    for member in admin.cluster().roster().names().await.iter().take(1) {
         admin.status(Purpose::Setup, 0, member).await?;
     }
     if lacks(plan, Feature::EmptyStart)
-        && let Some(member) = admin.cluster().names().await.first()
+        && let Some(member) = admin.cluster().roster().names().await.first()
     {
         for read in content_reads(plan) {
             admin
@@ -118,20 +118,20 @@ pub(crate) async fn set_up_with_progress(
 
 /// Waits until every member serves. Fails as soon as any has crashed, since the others may be waiting for it.
 pub async fn wait_for_members(admin: &Admin) -> anyhow::Result<()> {
-    let members = admin.cluster().names().await;
+    let members = admin.cluster().roster().names().await;
     let all_ready = async {
         let start = Instant::now();
         for member in &members {
             in_time(member, start, wait_ready_despite_faults(admin, member)).await?;
         }
-        admin.cluster().end_startup();
+        admin.cluster().instruments().end_startup();
         Ok(())
     };
     let first_exit = async {
         loop {
             tokio::time::sleep(EXIT_POLL_INTERVAL).await;
             for member in &members {
-                if let Some(exit) = admin.cluster().unexpected_end(member).await {
+                if let Some(exit) = admin.cluster().host().unexpected_end(member).await {
                     return exit;
                 }
             }

@@ -27,11 +27,11 @@ pub(crate) async fn watch(admin: &Admin) -> Infallible {
         while let Some(finished) = tasks.try_join_next() {
             in_flight.remove(&finished.unwrap_or_default());
         }
-        for member in admin.cluster().names().await {
+        for member in admin.cluster().roster().names().await {
             if in_flight.contains(&member) {
                 continue;
             }
-            let Some(poll) = admin.cluster().begin_poll(&member).await else {
+            let Some(poll) = admin.cluster().host().begin_poll(&member).await else {
                 continue;
             };
             in_flight.insert(member.clone());

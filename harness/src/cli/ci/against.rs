@@ -5,8 +5,6 @@ use std::time::Instant;
 
 use checker::history::words::{count, printable};
 use checker::verdict::Exit;
-use compare::{AcceptedDifferences, Options, Progress};
-use hunter::sequence::Sequence;
 use reports::suite::comparison::{DifferenceKind, Results};
 use reports::suite::{PartKind, Problem, Suite, UnknownPart, describe_denials};
 use runner::campaign::exit_code::{exit_of, store_error};
@@ -23,7 +21,9 @@ use scenarios::stores::flags::FEATURE_GATES;
 use scenarios::variation::Variation;
 use scenarios::workloads::is_workload;
 use scenarios::{Scenario, smoke};
-use triage::replay;
+use search::compare::{AcceptedDifferences, Options, Progress};
+use search::hunter::sequence::Sequence;
+use search::triage::replay;
 
 use super::publish::JobFiles;
 use super::{Args, SuiteName, millis};
@@ -91,7 +91,9 @@ pub(super) fn main(
     for line in suite.stores[0].announce_unknown(will_test) {
         errln!("{}", printable(&line));
     }
+    let private = args.private_dirs()?;
     let options = Options {
+        private: private.as_ref(),
         required: &required,
         runs: args
             .runs
@@ -134,7 +136,7 @@ pub(super) fn main(
         files.save_comparison(Results { suite, comparison });
     };
     let (mut comparison, problems) =
-        compare::compare_and_save(builds, &options, progress_printer(&args.out), save)?;
+        search::compare::compare(builds, &options, progress_printer(&args.out), save)?;
     suite.problems = problems;
     if args.allow_reduced {
         comparison
@@ -161,6 +163,11 @@ pub(super) fn main(
                 uploader.send(&dir, &difference.scenario);
             }
         }
+    }
+    if let Some(private) = &private
+        && private.kept().read_dir()?.next().is_some()
+    {
+        uploader.send(private.kept(), "withheld");
     }
     if let Err(error) = uploader.finish() {
         let problem = Problem::new(Exit::HarnessFault, "upload", &causes(&error));

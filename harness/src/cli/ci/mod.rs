@@ -8,8 +8,6 @@ use std::time::{Duration, SystemTime};
 
 use checker::verdict::Exit;
 use clap::ValueEnum;
-use hunter::find::HuntFinding;
-use hunter::schedule::{By, HuntOptions};
 use reports::suite::{self, Control, Problem, Scope, Store, Suite};
 use runner::campaign::exit_code::exit_of;
 use runner::campaign::shard::Shard;
@@ -25,6 +23,9 @@ use scenarios::overlaps::is_overlap;
 use scenarios::plan::StoreKind;
 use scenarios::workloads::is_workload;
 use scenarios::{Scenario, smoke};
+use search::hunter::find::HuntFinding;
+use search::hunter::schedule::{By, HuntOptions};
+use search::hunter::withheld::PrivateDirs;
 
 use self::publish::JobFiles;
 use super::combination::{CombinationArgs, crashes_at_stages};
@@ -107,6 +108,9 @@ pub(super) struct Args {
     /// Directory for results.json, for failed and inconclusive runs, and for one run of each known bug.
     #[arg(long, default_value = "runs")]
     out: PathBuf,
+    /// Declare that --out is never published, so that it may hold requests that crash a cluster, and passwords in --store.
+    #[arg(long)]
+    private_out: bool,
     /// The name under which the pipeline offers --out for download, for the `gauntlet reproduce` command in summaries
     /// and reports [default: --out].
     #[arg(long, value_name = "NAME")]
@@ -118,7 +122,30 @@ pub(super) struct Args {
     known: KnownBugs,
 }
 
+impl Args {
+    /// The directories for generated requests, unless `--out` may hold them.
+    fn private_dirs(&self) -> anyhow::Result<Option<PrivateDirs>> {
+        if self.private_out {
+            return Ok(None);
+        }
+        let dirs = PrivateDirs::create().map_err(|error| usage(causes(&error)))?;
+        Ok(Some(dirs))
+    }
+}
+
 pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
+    // Even the results of a job that fails to start name its stores.
+    let mut published = args
+        .store
+        .iter()
+        .chain(&args.against)
+        .chain(&args.etcd.etcd_args);
+    if !args.private_out && published.any(|text| deploy::secrets::has_literal_password(text)) {
+        return Err(usage(
+            "--store, --against or --etcd-arg has a password, which the job's output would show: write {env.NAME} in a command, or \
+             pass --private-out",
+        ));
+    }
     let suite = empty_suite(args, SystemTime::now());
     let mut files = JobFiles::new(args, suite.clone());
     run_job(args, suite, &mut files).inspect_err(|error| files.save_error(error))
@@ -145,6 +172,7 @@ fn run_job(args: &Args, suite: Suite, files: &mut JobFiles<'_>) -> anyhow::Resul
     if let Some(base) = &args.against {
         return against::main(args, base, suite, &out_dir, files, uploader);
     }
+    let private = if hunts { args.private_dirs()? } else { None };
     let subjects = args
         .store
         .iter()
@@ -160,9 +188,17 @@ fn run_job(args: &Args, suite: Suite, files: &mut JobFiles<'_>) -> anyhow::Resul
     }
     // The hunt gets the last third of the time.
     let of_suite = |time: Duration| if hunts { time * 2 / 3 } else { time };
+    let has_default_runs = args.runs.is_none() && args.time.is_none();
+    let extra = match args.suite {
+        SuiteName::Full if has_default_runs => Extra::CoverStages,
+        SuiteName::Smoke if has_default_runs => Extra::RepeatStorms,
+        SuiteName::Explore | SuiteName::Nightly => Extra::VaryCombinations,
+        SuiteName::Smoke | SuiteName::Full => Extra::Nothing,
+    };
     let mut work = Work {
         options: SuiteOptions {
             runs: args.runs.unwrap_or_else(|| args.suite.runs()),
+            extra,
             jobs: args.jobs,
             shard: args.shard,
             bug: args.bug.as_deref(),
@@ -182,19 +218,12 @@ fn run_job(args: &Args, suite: Suite, files: &mut JobFiles<'_>) -> anyhow::Resul
         },
     };
     let _held = signals::held();
-    let has_default_runs = args.runs.is_none() && args.time.is_none();
-    let extra = match args.suite {
-        SuiteName::Full if has_default_runs => Extra::CoverStages,
-        SuiteName::Smoke if has_default_runs => Extra::RepeatStorms,
-        SuiteName::Explore | SuiteName::Nightly => Extra::VaryCombinations,
-        SuiteName::Smoke | SuiteName::Full => Extra::Nothing,
-    };
-    let result = work.run_with(extra, &mut |suite| files.save(suite));
+    let result = work.run(&mut |suite| files.save(suite));
     let mut suite = work.suite;
     files.save(&suite);
     result?;
     if hunts && suite.ended.is_none() {
-        add_hunt(args, &out_dir, &mut uploader, &mut suite, files);
+        add_hunt(args, &out_dir, private, &mut uploader, &mut suite, files);
         files.save(&suite);
     }
     suite.took_ms = millis(start.elapsed());
@@ -263,12 +292,14 @@ fn millis(time: Duration) -> u64 {
 fn add_hunt(
     args: &Args,
     out: &Path,
+    private: Option<PrivateDirs>,
     uploader: &mut Uploader,
     suite: &mut Suite,
     files: &mut JobFiles<'_>,
 ) {
     let time = args.time.map_or(HUNT, |time| time / 3);
     let options = HuntOptions {
+        private,
         stores: args.store.clone(),
         etcd_args: args.etcd.etcd_args.clone(),
         time,

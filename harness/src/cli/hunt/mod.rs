@@ -13,13 +13,6 @@ use anyhow::Context as _;
 use checker::verdict::Exit;
 use clap::Args as ClapArgs;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use hunter::find::HuntFinding;
-use hunter::finds::{FindingStore, by_cause};
-use hunter::progress::Progress;
-use hunter::schedule::{By, Hunt, HuntOptions, PLACES};
-use hunter::shards;
-use hunter::shards::ShardRecord;
-use hunter::worker::runners;
 use runner::campaign::shard::Shard;
 use runner::campaign::upload::Uploader;
 use runner::campaign::{Jobs, create_output_dir};
@@ -28,6 +21,14 @@ use runner::system::console::{causes, errln, outln};
 use runner::system::output::OutputKind;
 use runner::system::usage::usage;
 use runner::system::{output, signals};
+use search::hunter::find::HuntFinding;
+use search::hunter::finds::{FindingStore, by_cause};
+use search::hunter::progress::Progress;
+use search::hunter::schedule::{By, Hunt, HuntOptions, PLACES};
+use search::hunter::shards;
+use search::hunter::shards::ShardRecord;
+use search::hunter::withheld::PrivateDirs;
+use search::hunter::worker::runners;
 
 use self::print::Log;
 use crate::cli::conclusion::{Conclusion, Coverage};
@@ -45,7 +46,7 @@ Exit codes: 0 no findings, 1 a new finding, 2 stopped before its time was up, 4 
 known bugs (0 with --allow-known).";
 
 pub(super) const STATE_FILES: [(&str, OutputKind); 2] = [
-    (hunter::progress::FILE, OutputKind::HuntProgress),
+    (search::hunter::progress::FILE, OutputKind::HuntProgress),
     (PLACES, OutputKind::HuntPlaces),
 ];
 
@@ -109,6 +110,7 @@ impl Args {
             etcd_args: self.etcd.etcd_args.clone(),
             time: self.time,
             out: self.out.clone(),
+            private: None,
             seed: self.seed,
             jobs: self.jobs,
             by: self.by.clone(),
@@ -195,7 +197,11 @@ pub(super) fn hunt(
     let out = create_output_dir(&options.out)?;
     let _claim = claim(&options.out)?;
     output::check_in(&options.out, &STATE_FILES)?;
-    let sessions = out.join("hunt-sessions");
+    let sessions = options
+        .private
+        .as_ref()
+        .map_or(out.as_path(), PrivateDirs::scratch)
+        .join("hunt-sessions");
     // Remove sessions left by a hunt that was killed.
     run_dir::remove_scratch(&sessions);
     let runners = runners(options, &sessions)?;
@@ -320,9 +326,11 @@ fn list(args: &Args) -> anyhow::Result<Conclusion> {
         .map_err(|error| usage(format!("--out: {}", causes(&error))))?;
     let finds = by_cause(finds.all());
     outln!("Findings in {}, by cause: {}", out.display(), finds.len());
-    let last_stores = run_dir::if_readable(Progress::read(out).context(hunter::progress::FILE))?
-        .flatten()
-        .map_or(0, |progress| progress.stores().len());
+    let last_stores = runner::system::output::if_readable(
+        Progress::read(out).context(search::hunter::progress::FILE),
+    )?
+    .flatten()
+    .map_or(0, |progress| progress.stores().len());
     let stores = BTreeSet::from_iter(finds.iter().map(|finding| &finding.store));
     for finding in &finds {
         print::describe(finding, out, stores.len().max(last_stores));
@@ -336,7 +344,7 @@ fn list(args: &Args) -> anyhow::Result<Conclusion> {
         shards::problems(&records)
     };
     let progress = Progress::read(out).unwrap_or_else(|error| {
-        let path = out.join(hunter::progress::FILE);
+        let path = out.join(search::hunter::progress::FILE);
         problems.push(format!(
             "{} cannot be read, so the hunt's coverage is unknown: {error}",
             path.display()

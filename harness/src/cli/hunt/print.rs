@@ -7,14 +7,14 @@ use std::time::{Duration, Instant};
 
 use checker::history::words::count;
 use checker::verdict::Exit;
-use hunter::find::HuntFinding;
-use hunter::finds::{StoredFinding, reproduce_command};
-use hunter::progress::Progress;
 use indicatif::{ProgressBar, ProgressStyle};
 use reports::{quoted, rows};
-use runner::run::judging;
+use runner::judging;
 use runner::run::progress::{log_interval, spinner};
 use runner::system::console::{errln, outln};
+use search::hunter::find::HuntFinding;
+use search::hunter::finds::{StoredFinding, reproduce_command};
+use search::hunter::progress::Progress;
 
 use super::KnownFindings;
 
@@ -93,6 +93,10 @@ pub(super) fn result(
                 "{}",
                 rows::command("Reproduce", &reproduce_command(&dir, &plan))
             );
+        } else if !dir.join("find.json").exists() {
+            let text =
+                "withheld, since they may crash other clusters; the page says how to get them";
+            outln!("{}", rows::labelled("Requests", text));
         }
         outln!();
     }

@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use checker::verdict::Verdict;
-use hunter::worker::runners;
 use reports::rows;
-use runner::run::judging;
+use runner::judging;
 use runner::system::console::{out_painted, outln, short_path};
 use runner::system::usage::usage;
-use triage::replay::{read, verdict};
+use search::hunter::worker::runners;
+use search::triage::replay::read;
 
 use super::{Args, allowing_known};
 use crate::cli::conclusion::{Conclusion, Coverage};
@@ -25,33 +25,37 @@ pub(super) fn main(args: &Args, file: &Path) -> anyhow::Result<Conclusion> {
         )));
     }
     let played = runner.play(&sequence, 1)?;
-    let (_, story) = judging::judge_and_write(&played.dir, false)?;
-    let report = short_path(&played.dir).join("report.html");
-    let (verdict, exit) = verdict(&played);
+    let (_, story) = judging::judge_and_write(played.dir()?, false)?;
+    let report = short_path(played.dir()?).join("report.html");
+    let outcome = &played.outcome;
     let reason = played.seen.first().and_then(|seen| seen.by_design);
     let print = |sign, sentence: &str| {
         outln!("{}", rows::headline(sign, sentence));
         outln!("{}", rows::path("Report", &report));
     };
-    match (verdict, reason) {
-        (Verdict::Violated, _) => out_painted(&reports::terminal_text(
+    match (outcome.verdict, reason) {
+        (Some(Verdict::Violated), _) => out_painted(&reports::terminal_text(
             &story,
             &report.to_string_lossy(),
             "",
         )),
-        (Verdict::Holds, Some(reason)) => print(
+        (Some(Verdict::Holds), Some(reason)) => print(
             '✓',
             &format!("These requests reproduced only intended behaviour: {reason}."),
         ),
-        (Verdict::Holds, None) => print('✓', "These requests reproduced no bug."),
+        (Some(Verdict::Holds), None) => print('✓', "These requests reproduced no bug."),
         _ => print(
             '?',
             "The members' data could not be compared: the cluster stopped, or took too long to respond.",
         ),
     }
-    let lines = Coverage::some_of(played.sent.lines.len(), sequence.lines.len(), "line(s)");
+    let lines = Coverage::some_of(
+        usize::try_from(outcome.ops)?,
+        sequence.lines.len(),
+        "line(s)",
+    );
     Ok(Conclusion::new(
-        allowing_known(exit, args.allow_known),
+        allowing_known(outcome.exit(), args.allow_known),
         lines,
     ))
 }

@@ -5,7 +5,7 @@ mod salvage;
 use std::path::{Path, PathBuf};
 
 use checker::verdict::Exit;
-use inspect::{Files, Options, describe_wal_entry, inspect_for_repair, inspect_running};
+use inspect::{Files, Options, describe_wal_entry, inspect_files, inspect_running};
 use reports::inspection::{InputKind, Inspection, Verdict, View};
 use runner::campaign::runtime;
 use runner::system::console::outln;
@@ -62,7 +62,7 @@ pub(super) struct Args {
     /// Print the repair that keeps the data of this member or backup, and what it loses of the others.
     #[arg(long, value_name = "NAME", requires = "files", conflicts_with_all = ["entry", "salvage"])]
     repair_from: Option<String>,
-    /// Print everything as one JSON object. It has the values of differing keys, except Secrets.
+    /// Print everything as one JSON object. It has values only with --values.
     #[arg(long)]
     json: bool,
     /// Also write an HTML page to this file. It shows keys, so only its owner can read it.
@@ -78,7 +78,7 @@ pub(super) struct Args {
 /// Parses an etcd version, in any form that `audit` accepts.
 fn release(text: &str) -> Result<Version, String> {
     let text = install::exact_spec(text).map_err(|error| error.to_string())?;
-    match audit::versions_in(&text)?.as_slice() {
+    match crate::audit::versions_in(&text)?.as_slice() {
         [version] if version.major == 3 => Ok(version.clone()),
         _ => Err("expected one version of etcd 3, such as 3.5.16".into()),
     }
@@ -113,9 +113,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let mut found = if args.files.is_empty() {
         running(&args.connection)?
     } else {
-        args.read_files(|files| {
-            inspect_for_repair(files, &args.options(), args.repair_from.as_deref())
-        })?
+        args.read_files(|files| inspect_files(files, &args.options(), args.repair_from.as_deref()))?
     };
     found.build = runner::BUILD.into();
     let view = View {
@@ -123,12 +121,15 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         values: args.values,
     };
     if let Some(page) = page {
-        page.write(found.html_with(view).as_bytes())?;
+        page.write(found.html(view).as_bytes())?;
     }
     if args.json {
+        if !args.values {
+            found.hide_values();
+        }
         messages.line(serde_json::to_string(&found)?);
     } else {
-        messages.line(found.text_with(view).trim_end());
+        messages.line(found.text(view).trim_end());
     }
     let exit = match found.verdict {
         Verdict::Same => Exit::Holds,

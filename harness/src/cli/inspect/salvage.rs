@@ -34,7 +34,7 @@ pub(super) fn main(args: &Args, to: &Path) -> anyhow::Result<Conclusion> {
         "{name} has {revisions} of {keys} from {source}, and is at revision {revision}.{from_wal}"
     )];
     lines.extend(describe_result(&report));
-    lines.extend(describe_restore(&files, &args.options(), to));
+    lines.push(describe_restore(&files, &args.options(), to));
     if report.has_alarm {
         lines.push("The restored cluster inherits an alarm: remove its cause, and run `etcdctl alarm disarm`.".into());
     }

@@ -12,7 +12,7 @@ type Row = (&'static str, &'static str);
 const SECTIONS: &[(&str, &str, &[Row])] = &[
     ("Installing etcd", "", &[
         ("GAUNTLET_ETCD_BASE_URL", "a mirror of etcd's release archives"),
-        ("http_proxy https_proxy HTTPS_PROXY all_proxy ALL_PROXY no_proxy NO_PROXY", "the [proxy](../etcd-builds.md#mirrors-and-proxies) for downloads and uploads, as for curl"),
+        ("http_proxy HTTP_PROXY https_proxy HTTPS_PROXY all_proxy ALL_PROXY no_proxy NO_PROXY", "the [proxy](../etcd-builds.md#mirrors-and-proxies) for downloads and uploads"),
         ("CURL_CA_BUNDLE", "a PEM file of further CAs to trust in downloads and uploads"),
         ("XDG_CACHE_HOME HOME", "releases are installed in `$XDG_CACHE_HOME/gauntlet/etcd`, by default in `~/.cache/gauntlet/etcd`; `gauntlet-executable.sha256` beside `gauntlet` caches the checksum of the embedded store"),
         ("PATH", "where commands are found, such as `go` and those of a `cmd:` store"),
@@ -21,7 +21,6 @@ const SECTIONS: &[(&str, &str, &[Row])] = &[
         ("GAUNTLET_SEGMENT_SIZE", "the size of a full segment of a [long run](../long-runs.md), which determines gauntlet's memory (default: `32MiB`); if set, it also applies in the first 20 s"),
         ("GAUNTLET_SEGMENT_BUDGET", "the disk space for sealed segments (default: `256MiB`); the newest and the first that does not hold are always kept, and deleted ones remain as summaries"),
         ("TMPDIR", "the directory for temporary files, such as unpacked archives"),
-        ("XDG_RUNTIME_DIR", "has no effect; concurrent runs in one network namespace never share a port"),
         ("NO_COLOR TERM", "output has no colours if `NO_COLOR` is not empty, or if `TERM` is unset or `dumb`"),
         ("GOFAIL_FAILPOINTS GOFAIL_HTTP", "for `gauntlet store`, as in gofail: the failpoints to enable at the start, and the address of their HTTP interface"),
     ]),

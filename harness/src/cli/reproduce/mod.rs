@@ -13,15 +13,16 @@ use checker::verdict::{Exit, Guarantee};
 use clap::Args as ClapArgs;
 use reports::rows;
 use runner::campaign::odds::HitCount;
-use runner::campaign::{Jobs, Outcome, resolve, run, tidy};
-use runner::run::judging;
+use runner::campaign::{Jobs, resolve, run, tidy};
+use runner::judging;
+use runner::run::Outcome;
 use runner::run::progress::Progress;
 use runner::system::console::{causes, errln, out_painted, outln, short_path};
 use runner::system::usage::usage;
+use search::triage::original::Original;
+use search::triage::proof::{Evidence, FailureRate, parse_percentage};
+use search::triage::rerun::{ATTEMPTS_DEFAULT, Repetition, has_failed};
 use serde::Serialize;
-use triage::original::Original;
-use triage::proof::{Evidence, FailureRate, parse_percentage};
-use triage::rerun::{ATTEMPTS_DEFAULT, Repetition, has_failed};
 
 use self::tally::{Expected, Goal, Tally};
 use super::KnownBugs;
@@ -35,8 +36,8 @@ Examples:
   gauntlet reproduce artifact.zip --store bin/etcd --expect holds --rate 18/20
   gauntlet reproduce ~/Downloads/report.html
 
-Exit codes: 0 an attempt had one of the original's findings, 1 no attempt did, 4 the failure cannot be rerun. \
-If the original had a new violation, a known bug that violates the same guarantee does not count. A bare \
+Exit codes: 0 an attempt had the failure of the original's headline, 1 no attempt did, 4 the failure cannot be rerun. \
+The original's other failures do not count. A bare \
 plan.toml has no verdict, so any violation counts. Real processes are not deterministic: the plan is the same, \
 but the interleaving may differ.
 

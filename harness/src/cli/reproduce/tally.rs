@@ -2,11 +2,11 @@
 
 use checker::history::words::count;
 use checker::verdict::Exit;
-use runner::campaign::Outcome;
 use runner::campaign::odds::{HitCount, SURE};
+use runner::run::Outcome;
+use search::triage::proof::{Evidence, FailureRate, percentage};
+use search::triage::rerun::{has_failed, verdict_with_guarantees};
 use serde::Serialize;
-use triage::proof::{Evidence, FailureRate, percentage};
-use triage::rerun::{has_failed, verdict_with_guarantees};
 
 /// A build cannot be judged if its inconclusive runs outnumber both its passes and this.
 const INCONCLUSIVE_MAX: u64 = 2;

@@ -5,24 +5,25 @@
 
 use std::collections::BTreeSet;
 
+use crate::tester::envtest::WrappedCommand;
+use crate::tester::{JudgedRun, PASSWORD_MASK};
 use anyhow::Context as _;
 use checker::history::Folder;
 use checker::history::words::printable;
 use checker::verdict::Exit;
 use reports::test_result::TestRecord;
 use reports::{allow_flags, quoted};
-use runner::campaign::{Outcome, resolve};
+use runner::campaign::resolve;
 use runner::judging;
+use runner::run::Outcome;
 use runner::system::console::{causes, errln, outln};
 use runner::system::signals;
 use runner::system::usage::usage;
 use scenarios::plan::Plan;
-use tester::envtest::WrappedCommand;
-use tester::{JudgedRun, PASSWORD_MASK};
-use triage::original::Original;
-use triage::proof::{Evidence, FailureRate};
-use triage::rerun::Rerun;
-use triage::stored_test::TestEnd;
+use search::triage::original::Original;
+use search::triage::proof::{Evidence, FailureRate};
+use search::triage::rerun::Rerun;
+use search::triage::stored_test::TestEnd;
 
 use super::{Args, Attempt, Report};
 use crate::cli::test::{self, Args as TestArgs};

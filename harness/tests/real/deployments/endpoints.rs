@@ -35,7 +35,7 @@ impl RunningStore {
     /// Repeats a request until it succeeds.
     fn send(&self, request: &Request) -> Response {
         let address = format!("127.0.0.1:{}", self.config.client.port());
-        runner::run::runtime(1).unwrap().block_on(async {
+        runner::system::runtime(1).unwrap().block_on(async {
             let mut session = Session::new(&Endpoint { address, tls: None }).unwrap();
             for _ in 0..1200 {
                 if let Some(response) = session
@@ -99,6 +99,7 @@ fn runs_hold_beside_another_writer_and_leave_nothing_behind() {
             "random-kills",
             "--runs=2",
             "--time=1500ms",
+            "--write-budget=16MiB",
             "--endpoints",
             &url,
         ];

@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 use checker::history::{FaultAction, FaultPhase, FaultRecord, ObservationRecord, ProcessEventKind};
 use checker::run::Recorded;
 use checker::verdict::{Exit, Judgement};
-use runner::run::segments;
+use runner::judging::sealed;
 
 use super::case::{Case, Truth};
 use super::faults::SKIP;
@@ -192,7 +192,7 @@ pub(super) fn recorded_harm(notes: &Path) -> Option<String> {
 
 /// The first hit of the step that skips a function.
 fn first_skip(run: &Path) -> Option<String> {
-    let segments = segments::kept(run).into_iter().map(|(_, dir)| dir);
+    let segments = sealed::kept(run).into_iter().map(|(_, dir)| dir);
     let recorded = segments
         .chain([run.to_owned()])
         .filter_map(|dir| Recorded::read(&dir).ok());

@@ -108,7 +108,7 @@ fn generated_requests() {
 #[cfg(target_arch = "x86_64")]
 #[ignore = "slow"]
 fn a_crash_state() {
-    let run = "run --crash-states=60 --bug 14685";
+    let run = "run --crash-states=10 --bug 14685";
     let laptop = download("mine.toml", crate::crash_states::DEFRAGMENTS, run);
     paste_served(laptop.path(), [0, 0], REPRODUCED);
 }

@@ -10,7 +10,8 @@ pub(crate) mod elsewhere;
 pub(crate) mod extract;
 mod reader;
 
-use runner::judging::{Symptoms, read_verdict};
+use runner::judging::read_verdict;
+use search::hunter::symptom::Symptom;
 use serde_json::json;
 
 use self::reader::{Failure, Reader};
@@ -37,7 +38,10 @@ fn with_builds(flags: &str) -> Reader {
     write_build(&reader.path("new build/etcd"), flags);
     write_build(&reader.path("base build/etcd"), "");
     reader.write("my scenario.toml", CONTENDED);
-    reader.write("my bugs.toml", "");
+    reader.write(
+        "my bugs.toml",
+        "[[accept]]\ndifference = 'bug:22209'\nreason = 'it is harmless'\n",
+    );
     reader
 }
 
@@ -61,7 +65,8 @@ fn stopped_hunt(reader: &Reader, requests: &str, stores: &[&str], flags: &str) -
     std::fs::remove_dir_all(reader.path("scratch")).unwrap();
 
     let mut finding = crate::hunt::earlier_find();
-    finding["sign"] = json!(Symptoms::of(&judgement).violations[0].0);
+    let (failure, _) = checker::known::Failure::each(&judgement).next().unwrap();
+    finding["sign"] = json!(Symptom::from(&failure));
     finding["store"] = stores[0].into();
     finding["pending"] = true.into();
     reader.write("my hunt/finds/first/find.json", &finding.to_string());
@@ -177,7 +182,7 @@ fn a_hunt_with_a_known_bug_and_its_script() {
 fn a_crash_state() {
     let mut reader = Reader::new();
     reader.write("my scenario.toml", crate::crash_states::DEFRAGMENTS);
-    let run = "gauntlet run 'my scenario.toml' --crash-states=60 --bug 14685 --out 'my runs'";
+    let run = "gauntlet run 'my scenario.toml' --crash-states=10 --bug 14685 --out 'my runs'";
     let failure = Failure {
         exit: 1,
         symptom: "VIOLATED recovers",

@@ -78,9 +78,11 @@ impl Reader {
                 continue;
             }
             let words = shlex::split(&offer.command.replace("\\\n", "")).expect(&context);
+            // A run directory has a copy of the file.
+            let reads_run = ["reproduce", "shrink"].contains(&words[1].as_str());
             assert_eq!(
-                offer.command.matches("--known").count(),
-                first.matches("--known").count(),
+                offer.command.contains("--known"),
+                first.contains("--known") && !reads_run,
                 "{context}"
             );
             if !tried.insert((without_later_runs(&words), offer.is_of_pass)) {

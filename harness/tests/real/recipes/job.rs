@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use failpoints::ports;
 use serde_json::json;
-use ureq::tls::TlsConfig;
 
 use super::*;
 use crate::support::TestDir;
@@ -95,22 +94,22 @@ impl ControlPlane {
     }
 
     fn request(&self, method: &str, path: &str, body: &Value) -> Result<Value, String> {
-        let tls = TlsConfig::builder()
-            .unversioned_rustls_crypto_provider(install::http::crypto_provider())
-            .disable_verification(true);
-        let config = ureq::Agent::config_builder()
-            .tls_config(tls.build())
-            .timeout_global(Some(Duration::from_secs(30)))
-            .http_status_as_error(false)
-            .proxy(None);
+        // This fails if an earlier request has installed it.
+        let _ = (*install::http::crypto_provider())
+            .clone()
+            .install_default();
+        let client = reqwest::blocking::Client::builder()
+            .tls_danger_accept_invalid_certs(true)
+            .no_proxy()
+            .build()
+            .unwrap();
         let content_type = if method == "PATCH" {
             "merge-patch+json"
         } else {
             "json"
         };
-        let request = ureq::http::Request::builder()
-            .method(method)
-            .uri(format!("{}{path}", self.url))
+        let request = client
+            .request(method.parse().unwrap(), format!("{}{path}", self.url))
             .header("authorization", format!("Bearer {TOKEN}"))
             .header("content-type", format!("application/{content_type}"))
             .body(if body.is_null() {
@@ -118,11 +117,11 @@ impl ControlPlane {
             } else {
                 body.to_string()
             });
-        let response = config.build().new_agent().run(request.unwrap());
-        let mut response = response.map_err(|error| error.to_string())?;
-        let text = response.body_mut().read_to_string().unwrap_or_default();
+        let response = request.send().map_err(|error| error.to_string())?;
+        let status = response.status();
+        let text = response.text().unwrap_or_default();
         let value = serde_json::from_str(&text).ok();
-        value.filter(|_| response.status().is_success()).ok_or(text)
+        value.filter(|_| status.is_success()).ok_or(text)
     }
 
     fn wait_for(&self, path: &str, is_ready: impl Fn(&Value) -> bool) -> Value {

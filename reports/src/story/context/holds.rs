@@ -103,13 +103,14 @@ mod tests {
     const MS: u64 = 1_000_000;
 
     fn hold(member: &str, line: u64, from_ms: u64) -> HeldThread {
-        let mut held = HeldThread::default();
-        held.member = member.into();
-        held.function = "f".into();
-        held.line = format!("a.go:{line}");
-        held.at = from_ms * MS;
-        held.until = (from_ms + 10) * MS;
-        held
+        HeldThread {
+            member: member.into(),
+            function: "f".into(),
+            line: format!("a.go:{line}"),
+            at: from_ms * MS,
+            until: (from_ms + 10) * MS,
+            ..HeldThread::default()
+        }
     }
 
     fn texts(holds: &[HeldThread]) -> Vec<String> {

@@ -13,10 +13,10 @@ use serde::{Deserialize, Serialize};
 
 pub(super) use self::logged::shorten_paths;
 pub(super) use self::records::last_write;
+use super::Story;
 use super::violation::Violation;
-use super::{DatabaseEvidence, Story};
 use crate::recorded::Recorded;
-use crate::{LogEntry, LogLevel, MemberFiles, Report, StackGroup};
+use crate::{LogEntry, LogLevel, MemberFiles, StackGroup};
 
 const SECOND: u64 = 1_000_000_000;
 /// The number of events that the report shows without a click, and the number that it has in all.
@@ -28,7 +28,6 @@ const STACK_GROUPS_MAX: usize = 150;
 /// The circumstances of a violation.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Context {
     pub heading: String,
     /// When the violation was first observed, in nanoseconds since the start of the run.
@@ -52,7 +51,6 @@ pub struct Context {
 /// A fault, a process event or a log message.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ContextEvent {
     pub at: u64,
     /// Empty if the event concerns the whole cluster.
@@ -73,7 +71,6 @@ pub struct ContextEvent {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Relevance {
     /// An error, an alarm, a fault inside a function, or the purge of a crashed member's WAL file.
     Severe,
@@ -161,15 +158,6 @@ impl Story {
                 None
             }
             _ => self.raft.as_ref(),
-        }
-    }
-
-    /// Fills [`context`](Self::context) and [`log`](Self::log), if the run has a violation.
-    pub fn add_context(&mut self, report: &Report<'_>, files: &MemberFiles) {
-        let recorded = Recorded::new(report);
-        match Violation::of(&recorded, &DatabaseEvidence::default()) {
-            Some(violation) => self.set_context(&recorded, &violation, files),
-            None => self.context = None,
         }
     }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use checker::history::action_traits::{Role, Touches};
 use checker::history::words::{and, verb};
 use checker::history::{
-    FaultAction, ProcessEvent, ProcessEventKind, Request, Response, StatusResponse,
+    FaultAction, ProcessEvent, ProcessEventKind, Request, Response, StatusResponse, StepOutcome,
 };
 use checker::run::Class;
 use scenarios::plan::{Act, Action};
@@ -14,7 +14,6 @@ use super::{ContextEvent, Focus, Relevance};
 use crate::faults::{FaultSpan, landed};
 use crate::recorded::Recorded;
 use crate::story::crashes::JUST_AFTER_NS;
-use crate::story::event::effect_at_start;
 use crate::{LogEntry, clip, clock};
 
 /// Earlier repetitions of an event are routine.
@@ -105,7 +104,7 @@ fn step(
     if !span.was_done() || only_arms || ends_fault || is_first_hold {
         return None;
     }
-    let text = match (&span.trigger, span.phrase(), span.outcome) {
+    let text = match (&span.trigger, span.phrase_at_start(), span.outcome) {
         (Some(trigger), ..) => match file_name(span) {
             Some(file) => format!("{} on {file}", trigger.phrase()),
             None => trigger.phrase(),
@@ -113,9 +112,10 @@ fn step(
         (.., outcome) if outcome.is_failure() => {
             format!("began step {}, which failed", span.action)
         }
-        (_, Some(effect), _) if span.targets.len() == 1 => {
-            effect_at_start(span.action, effect).to_owned()
+        (.., StepOutcome::Interrupted) => {
+            format!("began step {}, which was interrupted", span.action)
         }
+        (_, Some(effect), _) if span.targets.len() == 1 => effect.to_owned(),
         _ if span.targets.is_empty() => format!("step {}", span.action),
         _ => {
             let was = verb(span.targets.len(), "was the target", "were the targets");

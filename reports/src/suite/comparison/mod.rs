@@ -8,7 +8,6 @@ mod outline;
 mod page;
 mod pipelines;
 mod reach;
-#[doc(hidden)]
 pub mod record;
 mod text;
 
@@ -54,14 +53,10 @@ pub struct Comparison {
     pub lines: Vec<ChangedLines>,
     pub coverage: Coverage,
     /// Every run, and every failure of the new build that follows from them. From results 1.5 on.
-    #[doc(hidden)]
     pub runs: Vec<record::RunRecord>,
-    #[doc(hidden)]
     pub failures: Vec<record::LedgerEntry>,
     /// Where the time went, and how often the changed lines ran. From results 1.5 on.
-    #[doc(hidden)]
     pub time_uses: Vec<record::TimeUse>,
-    #[doc(hidden)]
     pub line_counts: Vec<record::LineCount>,
 }
 
@@ -379,7 +374,7 @@ fn toml_string(text: &str) -> String {
 }
 
 /// A function's name without the directories of its package.
-pub fn short_name(function: &str) -> &str {
+pub(crate) fn short_name(function: &str) -> &str {
     let path = function.split(['(', '[']).next().unwrap_or_default();
     &function[path.rfind('/').map_or(0, |slash| slash + 1)..]
 }

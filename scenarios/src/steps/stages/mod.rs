@@ -105,7 +105,6 @@ impl Site {
 }
 
 #[derive(Debug, PartialEq)]
-#[non_exhaustive]
 pub struct Stage {
     /// The value of `stage` in a scenario file.
     pub name: &'static str,
@@ -203,7 +202,6 @@ impl Stage {
 
 impl Plan {
     /// The stages at which the plan arms faults, in order.
-    #[doc(hidden)]
     pub fn stages(&self) -> Vec<&'static Stage> {
         (0..self.steps.len())
             .filter_map(|step| self.stage_of(step))
@@ -226,14 +224,12 @@ impl Plan {
 
 impl Arm {
     /// The stage at which this fault kills, if the kill has a fallback. Every store supports such a fault.
-    #[doc(hidden)]
     pub fn kill_stage(&self) -> Option<&'static Stage> {
         self.stage()
             .filter(|stage| self.act == Act::Kill && stage.operation.has_fallback())
     }
 
     /// The stage whose location this fault has, if any.
-    #[doc(hidden)]
     pub fn stage(&self) -> Option<&'static Stage> {
         STAGES.iter().find(|stage| stage.is_location_of(self))
     }

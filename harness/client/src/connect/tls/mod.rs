@@ -80,7 +80,7 @@ pub(super) fn client_config(
 pub(super) fn client_validity(options: &ConnectOptions) -> Option<RangeInclusive<SystemTime>> {
     let (path, _) = options.identity.as_ref()?;
     let chain = read_certificates("--cert", path).ok()?;
-    Certificate::parse(&chain[0])?.validity()
+    Some(Certificate::parse(&chain[0])?.validity())
 }
 
 /// Trusts a run's CA, and presents root's certificate if its members require one.

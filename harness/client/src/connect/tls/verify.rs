@@ -102,7 +102,7 @@ impl ServerCertVerifier for Verifier {
             .find(|algorithm| *algorithm.public_key_alg_id() == *leaf.key_algorithm)
             .and_then(|algorithm| {
                 algorithm
-                    .verify_signature(leaf.key, message, signed.signature())
+                    .verify_signature(leaf.key(), message, signed.signature())
                     .ok()
             })
             .map(|()| HandshakeSignatureValid::assertion())
@@ -140,8 +140,8 @@ fn matches_wildcard(certificate: &Certificate<'_>, name: &ServerName<'_>) -> boo
     };
     certificate
         .dns_names()
-        .filter_map(|pattern| pattern.strip_prefix(b"*."))
-        .any(|suffix| suffix.eq_ignore_ascii_case(domain.as_bytes()))
+        .filter_map(|pattern| pattern.strip_prefix("*."))
+        .any(|suffix| suffix.eq_ignore_ascii_case(domain))
 }
 
 fn algorithms() -> impl Iterator<Item = Algorithm> {

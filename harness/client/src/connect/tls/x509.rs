@@ -3,101 +3,76 @@
 use std::ops::{Range, RangeInclusive};
 use std::time::SystemTime;
 
-use der::asn1::{AnyRef, BitStringRef, ObjectIdentifier, UintRef};
-use der::asn1::{GeneralizedTime, UtcTime};
+use der::asn1::{AnyRef, ObjectIdentifier};
 use der::{Decode as _, Reader as _, SliceReader};
-use rustls::pki_types::alg_id;
-
-const VERSION_TAG: u8 = 0xa0;
-const EXTENSIONS_TAG: u8 = 0xa3;
-/// The encoded object identifier 2.5.29.19.
-const BASIC_CONSTRAINTS: &[u8] = &[0x06, 0x03, 0x55, 0x1d, 0x13];
-/// The encoded object identifier 2.5.29.17.
-const SUBJECT_ALT_NAME: &[u8] = &[0x06, 0x03, 0x55, 0x1d, 0x11];
-const DNS_NAME_TAG: u8 = 0x82;
-const TRUE: &[u8] = &[0x01, 0x01, 0xff];
+use x509_parser::oid_registry::OID_X509_EXT_BASIC_CONSTRAINTS;
+use x509_parser::prelude::{FromDer as _, GeneralName, X509Certificate};
+use x509_parser::public_key::PublicKey;
+use x509_parser::time::ASN1Time;
 
 pub(super) struct Certificate<'a> {
     encoded: &'a [u8],
-    /// The part that the issuer signed.
-    signed: &'a [u8],
-    validity: &'a [u8],
-    extensions: Option<&'a [u8]>,
-    /// The encoded SubjectPublicKeyInfo, which holds the next two fields.
+    parsed: X509Certificate<'a>,
+    /// The encoded SubjectPublicKeyInfo.
     pub(super) key_info: &'a [u8],
+    /// The content of the key's AlgorithmIdentifier, by which rustls knows an algorithm.
     pub(super) key_algorithm: &'a [u8],
-    pub(super) key: &'a [u8],
 }
 
 impl<'a> Certificate<'a> {
     pub(super) fn parse(encoded: &'a [u8]) -> Option<Self> {
-        let signed = *fields(encoded)?.first()?;
-        let parts = fields(signed)?;
-        let has_version = parts.first()?.starts_with(&[VERSION_TAG]);
-        // The serial number, signature algorithm, issuer, validity and subject precede the key.
-        let key_info = *parts.get(usize::from(has_version) + 5)?;
-        let [algorithm, key] = fields(key_info)?[..] else {
-            return None;
-        };
+        let (_, parsed) = X509Certificate::from_der(encoded).ok()?;
+        let key_info = parsed.tbs_certificate.subject_pki.raw;
         Some(Self {
             encoded,
-            signed,
-            validity: parts.get(usize::from(has_version) + 3)?,
-            extensions: parts
-                .into_iter()
-                .find(|part| part.starts_with(&[EXTENSIONS_TAG])),
+            parsed,
             key_info,
-            key_algorithm: content(algorithm)?,
-            key: BitStringRef::from_der(key).ok()?.as_bytes()?,
+            key_algorithm: content(fields(key_info)?.first()?)?,
         })
     }
 
+    pub(super) fn key(&self) -> &[u8] {
+        &self.parsed.public_key().subject_public_key.data
+    }
+
     /// The first and the last time at which the certificate is valid.
-    pub(super) fn validity(&self) -> Option<RangeInclusive<SystemTime>> {
-        let time = |encoded: &[u8]| {
-            let since_epoch = match UtcTime::from_der(encoded) {
-                Ok(time) => time.to_unix_duration(),
-                Err(_) => GeneralizedTime::from_der(encoded).ok()?.to_unix_duration(),
-            };
-            SystemTime::UNIX_EPOCH.checked_add(since_epoch)
-        };
-        let [from, until] = fields(self.validity)?[..] else {
-            return None;
-        };
-        Some(time(from)?..=time(until)?)
+    pub(super) fn validity(&self) -> RangeInclusive<SystemTime> {
+        let time = |time: ASN1Time| time.to_datetime().into();
+        let validity = self.parsed.validity();
+        time(validity.not_before)..=time(validity.not_after)
     }
 
     pub(super) fn has_extensions(&self) -> bool {
-        self.extensions.is_some()
+        !self.parsed.extensions().is_empty()
     }
 
     /// The position of the part that the issuer signed.
     pub(super) fn signed_range(&self) -> Range<usize> {
-        self.range_of(self.signed)
+        self.range_of(self.parsed.tbs_certificate.as_ref())
     }
 
     /// The position of the byte that marks the certificate as a CA, if it is one.
     pub(super) fn ca_flag_offset(&self) -> Option<usize> {
-        let flag = *self.extension_fields(BASIC_CONSTRAINTS)?.first()?;
-        (flag == TRUE).then(|| self.range_of(flag).end - 1)
+        if !self.parsed.is_ca() {
+            return None;
+        }
+        let constraints = self
+            .parsed
+            .get_extension_unique(&OID_X509_EXT_BASIC_CONSTRAINTS)
+            .ok()??;
+        Some(self.range_of(fields(constraints.value)?.first()?).end - 1)
     }
 
     /// The DNS names among the subject alternative names.
-    pub(super) fn dns_names(&self) -> impl Iterator<Item = &'a [u8]> {
-        let names = self.extension_fields(SUBJECT_ALT_NAME).unwrap_or_default();
-        names
+    pub(super) fn dns_names(&self) -> impl Iterator<Item = &str> {
+        let extension = self.parsed.subject_alternative_name().ok().flatten();
+        let names = extension
             .into_iter()
-            .filter(|name| name.starts_with(&[DNS_NAME_TAG]))
-            .filter_map(content)
-    }
-
-    /// The encoded fields of the extension with this object identifier.
-    fn extension_fields(&self, identifier: &[u8]) -> Option<Vec<&'a [u8]>> {
-        let mut extensions = fields(content(self.extensions?)?)?
-            .into_iter()
-            .filter_map(fields);
-        let extension = extensions.find(|extension| extension.first() == Some(&identifier))?;
-        fields(content(extension.last()?)?)
+            .flat_map(|extension| &extension.value.general_names);
+        names.filter_map(|name| match name {
+            GeneralName::DNSName(name) => Some(*name),
+            _ => None,
+        })
     }
 
     fn range_of(&self, part: &[u8]) -> Range<usize> {
@@ -115,11 +90,12 @@ impl<'a> Certificate<'a> {
 
     /// The size of the key, if it is an RSA key.
     pub(super) fn rsa_bits(&self) -> Option<usize> {
-        if self.key_algorithm != &*alg_id::RSA_ENCRYPTION {
-            return None;
+        match self.parsed.public_key().parsed() {
+            Ok(PublicKey::RSA(key)) => {
+                Some(8 * key.modulus.strip_prefix(&[0]).unwrap_or(key.modulus).len())
+            }
+            _ => None,
         }
-        let modulus = UintRef::from_der(fields(self.key)?.first()?).ok()?;
-        Some(modulus.as_bytes().len() * 8)
     }
 }
 

@@ -56,7 +56,7 @@ impl Endpoint {
         self.url_of(if self.is_unix() { "unix" } else { "http" }, &self.address)
     }
 
-    pub fn is_unix(&self) -> bool {
+    pub(crate) fn is_unix(&self) -> bool {
         self.address.starts_with('/')
     }
 
@@ -107,6 +107,18 @@ impl Credentials {
     /// The label that stands for the password in the history.
     pub fn password_name(&self) -> String {
         password_name(&self.user)
+    }
+
+    pub fn login(&self) -> Request {
+        self.login_as(&self.user)
+    }
+
+    /// A login as `user` with this password.
+    pub fn login_as(&self, user: &str) -> Request {
+        Request::Authenticate {
+            user: user.to_owned(),
+            password: self.password_name(),
+        }
     }
 }
 
@@ -180,7 +192,6 @@ impl Session {
     }
 
     /// Like [`new`](Self::new) for a TCP address, but bypasses its [guard](crate::connect::guard).
-    #[doc(hidden)]
     pub fn unguarded(endpoint: &Endpoint) -> anyhow::Result<Self> {
         let builder = Channel::from_shared(endpoint.origin())?.connect_timeout(CONNECT_TIMEOUT);
         Ok(Self::on(with_tls(builder, endpoint, "")?.connect_lazy()))
@@ -227,7 +238,6 @@ impl Session {
     }
 
     /// Uses the token of another session for later requests.
-    #[doc(hidden)]
     pub fn copy_token_from(&mut self, other: &Self) {
         self.token.clone_from(&other.token);
     }

@@ -26,7 +26,6 @@ const RANDOM_PASSWORD_HASH: &str =
 
 impl Session {
     /// Like [`Session::call`], for a request that is already encoded. Also stores the response's messages.
-    #[doc(hidden)]
     pub async fn call_encoded(
         &self,
         call: Call,

@@ -46,15 +46,14 @@ impl ProgressDisplay {
             0 => String::new(),
             failed => format!("   {failed} failed"),
         };
-        let (finished, all, scenario) = (self.finished, self.all, &cells[index].scenario);
+        let Self { finished, all, .. } = self;
+        let scenario = &cells[index].scenario;
         let store = store(subject).name;
-        self.update(format!(
-            "{finished} of {all} done; latest: {scenario} on {store}{surprises}"
-        ));
+        let line = format!("{finished} of {all} done; latest: {scenario} on {store}{surprises}");
+        self.update(line);
     }
 
     /// Replaces the progress line on a terminal. A log gets it only at intervals.
-    #[doc(hidden)]
     pub fn update(&mut self, line: String) {
         if !self.bar.is_hidden() {
             self.bar.set_message(line);
@@ -64,7 +63,6 @@ impl ProgressDisplay {
         }
     }
 
-    #[doc(hidden)]
     pub fn notice(&self, line: &str) {
         self.bar.suspend(|| errln!("{}", printable(line)));
     }

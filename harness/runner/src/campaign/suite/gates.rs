@@ -18,9 +18,9 @@ use scenarios::Scenario;
 use scenarios::plan::{Action, ExpectedVerdict, Place, Plan};
 use scenarios::stores::flags;
 
-use crate::campaign::{Cell, Outcome, PreparedRun, runtime};
+use crate::campaign::{Cell, PreparedRun, runtime};
 use crate::run::progress::Progress;
-use crate::run::{Interrupted, has_panicked, record};
+use crate::run::{Interrupted, Outcome, has_panicked, record};
 use crate::subject::{Subject, gate_flags, gate_name};
 use crate::workload::admin::Admin;
 use crate::workload::setup::wait_for_members;

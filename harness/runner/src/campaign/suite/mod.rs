@@ -10,6 +10,7 @@
 
 mod display;
 mod gates;
+mod recording;
 mod reruns;
 mod resemblances;
 pub(crate) mod split;
@@ -18,16 +19,15 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use checker::verdict::{Exit, Guarantee};
-use reports::suite::{self, Control, Outcome as Rating, PartKind, Run, Store, Suite, UnknownPart};
-use reports::{Story, quoted};
-use scenarios::combination::Combination;
-use scenarios::plan::{STAGES, StoreKind};
-use scenarios::storms::Storm;
-use scenarios::{Overrides, Scenario, bugs};
+use checker::verdict::Exit;
+use reports::suite::{self, Control, Outcome as Rating, PartKind, Suite, UnknownPart};
+use scenarios::plan::STAGES;
+use scenarios::{Overrides, Scenario, ScenarioOrigin, bugs};
 
 pub use self::display::ProgressDisplay;
 use self::gates::{Flips, run_flipped};
+pub use self::recording::store;
+use self::recording::{is_final_surprise, is_skipped, record_control};
 use self::reruns::{References, Reruns};
 use crate::campaign::combinations::Variation;
 use crate::campaign::exit_code::exit_of;
@@ -35,9 +35,10 @@ use crate::campaign::resolution::{Rerun, WITHOUT_DELAYS};
 use crate::campaign::running::Running;
 use crate::campaign::shard::Shard;
 use crate::campaign::upload::Uploader;
-use crate::campaign::{Cell, Jobs, Outcome, PreparedRun, run, tidy};
-use crate::run::{Interrupted, remove_data};
-use crate::subject::{self, EMBEDDED, Subject, gate_name};
+use crate::campaign::{Cell, Jobs, PreparedRun, run, tidy};
+use crate::run::progress::Progress;
+use crate::run::{Interrupted, Outcome, Reporting};
+use crate::subject::{self, EMBEDDED, Subject};
 use crate::system::console::causes;
 use crate::system::usage::usage;
 
@@ -54,6 +55,7 @@ const LONG_EVERY: u64 = 10;
 pub struct SuiteOptions<'a> {
     /// Runs of each scenario on each store, if there is no time limit.
     pub runs: u64,
+    pub extra: Extra,
     pub jobs: Jobs,
     pub shard: Option<Shard>,
     pub bug: Option<&'a str>,
@@ -74,7 +76,6 @@ pub struct Work<'a> {
 }
 
 /// The additional runs of a suite, besides running each scenario with consecutive seeds.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Extra {
     Nothing,
@@ -126,13 +127,9 @@ impl<'a> Next<'a> {
 }
 
 impl<'a> Work<'a> {
-    pub fn run(&mut self) -> anyhow::Result<()> {
-        self.run_with(Extra::Nothing, &mut |_| {})
-    }
-
-    /// Like [`Self::run`]. `save` gets the results so far whenever a run is kept, or changes its scenario's outcome.
-    #[doc(hidden)]
-    pub fn run_with(&mut self, extra: Extra, save: &mut dyn FnMut(&Suite)) -> anyhow::Result<()> {
+    /// Runs the suite. `save` gets the results so far whenever a run is kept, or changes its scenario's outcome.
+    pub fn run(&mut self, save: &mut dyn FnMut(&Suite)) -> anyhow::Result<()> {
+        let extra = self.options.extra;
         let mut planned = self.planned()?;
         if extra == Extra::VaryCombinations {
             vary_combinations(&mut planned)?;
@@ -159,9 +156,11 @@ impl<'a> Work<'a> {
         let mut most_runs = vec![if self.until.is_some() { u64::MAX } else { runs }; flips.len()];
         for (index, planned) in planned.iter().enumerate() {
             let scenario = planned.cell.scenario;
-            let mut needed = match (extra, Storm::of(scenario)) {
-                (Extra::RepeatStorms | Extra::CoverStages, Some(storm)) => storm.seeds,
-                (Extra::CoverStages, None) => runs_for_all_stages(scenario)?,
+            let mut needed = match (extra, &scenario.origin) {
+                (Extra::RepeatStorms | Extra::CoverStages, ScenarioOrigin::Storm(storm)) => {
+                    storm.seeds
+                }
+                (Extra::CoverStages, _) => runs_for_all_stages(scenario)?,
                 _ => runs,
             };
             if matches!(extra, Extra::RepeatStorms | Extra::CoverStages) {
@@ -274,7 +273,10 @@ impl<'a> Work<'a> {
     ) {
         let tries_failpoints = |planned: &Planned<'_>| {
             planned.store == store
-                && Combination::of(planned.cell.scenario)
+                && planned
+                    .cell
+                    .scenario
+                    .combination()
                     .is_some_and(|combination| combination.tries_all_failpoints())
         };
         let will_test = |part: &UnknownPart| match part.kind {
@@ -290,7 +292,7 @@ impl<'a> Work<'a> {
 
     /// The scenario-and-store pairs that this shard runs, the longest-running first.
     fn planned(&self) -> anyhow::Result<Vec<Planned<'a>>> {
-        let mut planned = Vec::new();
+        let mut cells = Vec::new();
         let mut rejected = None;
         let mut expects_bug = false;
         for (scenario, store) in split::order(self.scenarios, self.subjects.len())? {
@@ -299,7 +301,7 @@ impl<'a> Work<'a> {
                 cell.bug = self.options.bug;
                 let ready = cell.prepare();
                 // A combination is written for no bug, and so may catch any.
-                let is_combination = Combination::of(scenario).is_some();
+                let is_combination = scenario.combination().is_some();
                 let can_catch =
                     |ready: &PreparedRun| is_combination || !ready.plan.expect.is_empty();
                 if !ready
@@ -311,25 +313,28 @@ impl<'a> Work<'a> {
                 expects_bug |= ready.as_ref().is_ok_and(can_catch);
                 rejected = ready.err().or(rejected);
             }
-            let long_ms = self.long(scenario)?;
-            let plan = scenarios::plan(scenario, self.first_seed, &Overrides::default())?;
-            planned.push(Planned {
-                is_large: plan.traffic.has_large_preload(),
-                cell,
-                variation: Variation::default(),
-                store,
-                long_ms,
-            });
+            cells.push((cell, store));
         }
         if let Some(error) = rejected
-            && planned.iter().all(|planned| planned.cell.bug.is_none())
+            && cells.iter().all(|(cell, _)| cell.bug.is_none())
         {
             return Err(error);
         }
         if let Some(id) = self.options.bug.filter(|_| !expects_bug) {
             return Err(no_scenario_for_bug(id));
         }
-        Ok(split::take(planned, self.options.shard))
+        let mut planned = Vec::new();
+        for (cell, store) in split::take(cells, self.options.shard) {
+            let plan = scenarios::plan(cell.scenario, self.first_seed, &Overrides::default())?;
+            planned.push(Planned {
+                is_large: plan.traffic.has_large_preload(),
+                long_ms: self.long(cell.scenario)?,
+                cell,
+                variation: Variation::default(),
+                store,
+            });
+        }
+        Ok(planned)
     }
 
     /// The traffic duration of a scenario's long run, or `None` if the suite has no long runs or the faults cannot repeat.
@@ -375,86 +380,6 @@ impl<'a> Work<'a> {
         }
         Ok(())
     }
-
-    /// Adds a run to the results of its scenario and store. Keeps the run directory only for a new violation, a harness
-    /// failure, an inconclusive run, or the first reproduction of a known bug. The first run that `is_doubted` for a
-    /// resemblance may yet fail the scenario, and is kept too.
-    fn record(
-        &mut self,
-        index: usize,
-        next: &Next<'_>,
-        mut outcome: Outcome,
-        is_doubted: bool,
-        save: &mut dyn FnMut(&Suite),
-    ) -> anyhow::Result<()> {
-        let executed = &next.cell;
-        let mut run = to_result(&outcome, next);
-        let store = &mut self.suite.stores[self.suite.cells[index].store];
-        note_tested(&mut store.unknown, &run, outcome.story.as_ref());
-        let bugs = match &outcome.story {
-            Some(story) if run.has_only_known_bugs() => story.bugs.as_slice(),
-            _ => &[],
-        };
-        let is_first_of_bug =
-            is_doubted || bugs.iter().any(|bug| self.suite.run_of_bug(bug).is_none());
-        let cell = &mut self.suite.cells[index];
-        let has_stages = |story: &Story| cell.learns_stages_from(story);
-        if is_first_of_bug || outcome.story.as_ref().is_some_and(has_stages) {
-            run.story.clone_from(&outcome.story);
-        }
-        let has_failed = is_final_surprise(run.outcome);
-        let is_first_failure = has_failed && !is_final_surprise(cell.outcome);
-        let earlier_outcome = cell.outcome;
-        for bug in outcome.story.iter().flat_map(|story| &story.bugs) {
-            if !cell.bugs.iter().any(|listed| listed.name == bug.name) {
-                cell.bugs.push(bug.clone());
-            }
-        }
-        let keep = is_first_of_bug
-            || [Rating::New, Rating::Failed, Rating::Undecided].contains(&run.outcome);
-        if let (true, Some(dir)) = (keep, &outcome.dir) {
-            let within = dir.strip_prefix(self.out).unwrap_or(dir);
-            run.dir = Some(within.display().to_string());
-            if is_first_of_bug && run.has_only_known_bugs() {
-                // Preallocated WALs would add hundreds of megabytes to the artifact of a job that passes.
-                remove_data(dir)?;
-            }
-        } else {
-            outcome.remove()?;
-        }
-        if !(is_skipped(&run) && cell.runs.iter().any(is_skipped)) {
-            cell.runs.push(run);
-        }
-        cell.outcome = suite::Cell::outcome_of(&cell.runs);
-        if keep || cell.outcome != earlier_outcome {
-            save(&self.suite);
-        }
-        if is_first_failure {
-            self.announce_failure(index, &outcome);
-        }
-        if has_failed && let Some(dir) = &outcome.dir {
-            self.uploader.send(dir, &self.suite.cells[index].scenario);
-        }
-        self.board.show(&self.suite.cells, executed.subject, index);
-        Ok(())
-    }
-
-    /// Announces a scenario's first failure on a store, unless the summary is about to follow.
-    fn announce_failure(&self, index: usize, outcome: &Outcome) {
-        let cell = &self.suite.cells[index];
-        let is_last_run = self.until.is_none() && self.board.finished + 1 >= self.board.all;
-        if is_last_run {
-            return;
-        }
-        let mut line = format!(
-            "! {} failed on {}",
-            cell.scenario, self.suite.stores[cell.store].short
-        );
-        if let Some(dir) = &outcome.dir {
-            line += &format!(": {}", dir.display());
-        }
-        self.board.notice(&line);
-    }
 }
 
 /// The flipped gates of each further run that a scenario needs. A pass with other gates does not make up for an
@@ -474,33 +399,14 @@ fn gates_to_retry(cell: &suite::Cell) -> Vec<&[String]> {
     is_judged.into_keys().collect()
 }
 
-/// Marks the unknown gates that a conclusive run flipped, and the unknown failpoints that it reached.
-fn note_tested(parts: &mut [UnknownPart], run: &Run, story: Option<&Story>) {
-    if matches!(
-        run.outcome,
-        Rating::Undecided | Rating::NotRun | Rating::Failed
-    ) {
-        return;
-    }
-    for part in parts {
-        part.tested |= match part.kind {
-            PartKind::Gate => run.gates.iter().any(|flip| gate_name(flip) == part.name),
-            PartKind::Failpoint => {
-                story.is_some_and(|story| story.guarantees.reached.contains(&part.name))
-            }
-            PartKind::Rpc | PartKind::Field => false,
-        };
-    }
-}
-
 fn vary_combinations(planned: &mut [Planned<'_>]) -> Result<(), scenarios::Error> {
     let mut can_mix = BTreeMap::new();
     for planned in planned {
-        if let Some(combination) = Combination::of(planned.cell.scenario) {
+        if let Some(combination) = planned.cell.scenario.combination() {
             let can_mix = can_mix
                 .entry(planned.store)
                 .or_insert_with(|| planned.cell.can_mix_releases());
-            planned.variation = Variation::of(&combination, *can_mix)?;
+            planned.variation = Variation::of(combination, *can_mix)?;
         }
     }
     Ok(())
@@ -525,15 +431,6 @@ pub fn no_scenario_for_bug(id: &str) -> anyhow::Error {
     usage(format!(
         "--bug {id}: none of these scenarios reproduces it{hint}"
     ))
-}
-
-fn is_skipped(run: &Run) -> bool {
-    run.outcome == Rating::NotRun
-}
-
-/// Whether a run fails the suite regardless of later runs. A missing expected bug does not: it may still reproduce.
-fn is_final_surprise(outcome: Rating) -> bool {
-    matches!(outcome, Rating::New | Rating::Failed)
 }
 
 impl Planned<'_> {
@@ -577,7 +474,7 @@ fn outcome_of<'c>(next: &mut Next<'c>, references: &'c References<'c>) -> anyhow
             ready.plan.omit_delays(WITHOUT_DELAYS);
         }
         ready.options.allows_stale = is_built_in;
-        ready.run_in_suite()
+        ready.execute(&Progress::new("", true), Reporting::UnlessPassed)
     });
     next.has_delays = has_delays.get();
     match outcome {
@@ -588,106 +485,15 @@ fn outcome_of<'c>(next: &mut Next<'c>, references: &'c References<'c>) -> anyhow
             why: Some(causes(&error)),
             ..Outcome::default()
         }),
+        // The control's records have a planted bug, and must not pass for those of the user's store.
+        Err(mut error) if next.index.is_none() => {
+            if let Some(interrupted) = error.downcast_mut::<Interrupted>() {
+                let dir = std::mem::replace(&mut interrupted.dir, cell.out.to_owned());
+                std::fs::remove_dir_all(dir)?;
+            }
+            Err(error)
+        }
         result => result,
-    }
-}
-
-/// Records whether the planted bug was detected, and deletes the run directory.
-fn record_control(mut outcome: Outcome, control: &mut Control) -> std::io::Result<()> {
-    control.runs += 1;
-    control.caught |= outcome.exit() == Exit::Violated;
-    let why = outcome.why.take().unwrap_or(outcome.sentence.clone());
-    control.why = (!control.caught).then_some(why);
-    outcome.remove()
-}
-
-pub fn store(subject: &Subject) -> Store {
-    let pin = &subject.pin;
-    let (name, short) = match pin.kind {
-        StoreKind::Etcd if pin.spec.contains('/') => {
-            let file = pin.spec.rsplit('/').next().unwrap_or(&pin.spec);
-            (format!("etcd {} ({})", pin.version, pin.spec), file.into())
-        }
-        StoreKind::Etcd => (format!("etcd {}", pin.version), pin.version.clone()),
-        StoreKind::Embedded => ("the embedded store".into(), pin.spec.clone()),
-        StoreKind::Command => (pin.called(), pin.program().unwrap_or(pin.spec.clone())),
-    };
-    Store {
-        spec: pin.spec.clone(),
-        name,
-        short,
-        etcd_args: subject.etcd_args.clone(),
-        unknown: Vec::new(),
-        resemblances: Vec::new(),
-    }
-}
-
-fn to_result(outcome: &Outcome, next: &Next<'_>) -> Run {
-    let cell = &next.cell;
-    let missing = &outcome.missing_bugs;
-    let result = match outcome.exit() {
-        Exit::Holds | Exit::Known if !missing.is_empty() => Rating::Absent,
-        Exit::Holds => Rating::Passed,
-        Exit::Known => Rating::Known,
-        Exit::Violated | Exit::Liveness => Rating::New,
-        Exit::Inconclusive => Rating::Undecided,
-        Exit::NothingRan => Rating::NotRun,
-        _ => Rating::Failed,
-    };
-    // The story's command restarts a crash state from the run directory, which may be deleted.
-    let may_lose_state = result != Rating::New && outcome.broken.contains(&Guarantee::Recovers);
-    let command = match &outcome.story {
-        Some(story) if !may_lose_state => story.command.clone(),
-        _ => {
-            let typed: Vec<_> = cell.typed().iter().map(|word| quoted(word)).collect();
-            let scenario = typed.join(" ");
-            let store = quoted(&cell.subject.pin.spec);
-            let seed = &outcome.seed;
-            Some(format!(
-                "gauntlet run {scenario} --store {store} --seed {seed}"
-            ))
-        }
-    };
-    let missing = if result == Rating::Absent {
-        &missing[..]
-    } else {
-        &[]
-    };
-    let summary = if missing.is_empty() {
-        outcome.why.clone().unwrap_or(outcome.sentence.clone())
-    } else {
-        let bugs = Vec::from_iter(missing.iter().map(|bug| format!("{bug}: {}", bug.title)));
-        format!("An expected bug did not reproduce: {}.", bugs.join("; "))
-    };
-    Run {
-        seed: outcome.seed.clone(),
-        outcome: result,
-        exit: outcome.exit,
-        summary,
-        broken: outcome.broken.iter().map(ToString::to_string).collect(),
-        missing: missing.iter().map(|bug| bug.id.clone()).collect(),
-        unchecked_limits: outcome
-            .story
-            .as_ref()
-            .is_some_and(|story| story.unchecked_limits),
-        not_checked: (outcome.story.iter())
-            .flat_map(|story| story.not_covered.clone())
-            .collect(),
-        stale: (outcome.story.iter())
-            .flat_map(|story| story.stale.clone())
-            .collect(),
-        changed: (outcome.story.iter())
-            .flat_map(|story| story.changed.clone())
-            .collect(),
-        denied: outcome.denied.clone(),
-        time_to_verdict_ms: outcome.time_to_verdict_ms,
-        command,
-        gates: next.gates.clone(),
-        planted: cell.bug.map(str::to_owned),
-        dir: None,
-        story: outcome.story.clone().filter(|story| {
-            result == Rating::New || result == Rating::Passed && !story.allowed_exits.is_empty()
-        }),
     }
 }
 
@@ -716,7 +522,8 @@ mod tests {
                 let run = serde_json::json!({"seed": "1", "outcome": outcome, "exit": 0, "summary": "", "time_to_verdict_ms": 0, "gates": gates});
                 serde_json::from_value(run).unwrap()
             };
-            let mut runs: Vec<Run> = defaults.iter().map(|outcome| run(outcome, &[])).collect();
+            let mut runs: Vec<suite::Run> =
+                defaults.iter().map(|outcome| run(outcome, &[])).collect();
             runs.extend(flipped.iter().map(|outcome| run(outcome, &["A=false"])));
             let cell = suite::Cell {
                 scenario: String::new(),

@@ -9,11 +9,12 @@ use checker::verdict::Exit;
 use reports::focus;
 use reports::suite::{self, Outcome as Rating, Problem, Resemblance, Suite};
 
+use super::recording::{is_final_surprise, to_result};
 use super::resemblances::{Case, PlanId, Resemblances};
-use super::{Next, Planned, Work, is_final_surprise, to_result};
-use crate::campaign::Outcome;
+use super::{Next, Planned, Work};
 use crate::campaign::resolution::{self, Resolution};
 use crate::judging;
+use crate::run::Outcome;
 use crate::subject::{Subject, gate_name};
 use crate::system::console::causes;
 
@@ -171,44 +172,60 @@ impl Work<'_> {
         Ok(())
     }
 
+    /// Turns the first run of a failure that stays open into an inconclusive run, which reproduces no known bug.
+    fn mark_inconclusive(&mut self, index: usize, case: &Case) {
+        let cell = &mut self.suite.cells[index];
+        let run = &mut cell.runs[case.first_run];
+        if run.outcome == Rating::New {
+            return;
+        }
+        run.outcome = Rating::Undecided;
+        run.exit = Exit::Inconclusive.code();
+        run.summary = format!(
+            "a failure resembles {}, and repeats have not ruled out a regression",
+            case.bug
+        );
+        cell.outcome = cell.outcome.min(Rating::Undecided);
+        let name = case.bug.trim_start_matches("etcd ");
+        cell.bugs.retain(|bug| bug.name != name);
+    }
+
     /// Notes why each resemblance passes. One that is still open makes the job inconclusive, unless that has failed anyway.
     pub(super) fn conclude_resemblances(&mut self, reruns: &Reruns<'_>) {
         let mut listed = BTreeSet::new();
         for ((index, _), group) in reruns.groups.borrow().iter() {
-            let mut cases: Vec<_> = group.cases.iter().collect();
-            // A bug's worst failure speaks for it.
-            cases.sort_by_key(|case| std::cmp::Reverse(group.resolve(case)));
-            for case in cases {
-                let resolution = group.resolve(case);
+            let cases = group.cases.iter();
+            let mut cases: Vec<_> = cases.map(|case| (group.resolve(case), case)).collect();
+            // A bug is listed with its worst failure.
+            cases.sort_by_key(|(resolution, _)| std::cmp::Reverse(*resolution));
+            for (resolution, case) in cases {
+                if resolution == Resolution::Open {
+                    self.mark_inconclusive(*index, case);
+                }
                 if !listed.insert((*index, case.bug.clone(), resolution >= Resolution::Open)) {
                     continue;
                 }
                 let reason = self.describe(*index, group, case);
                 let cell = &self.suite.cells[*index];
-                let (bug, scenario) = (case.bug.clone(), cell.scenario.clone());
                 if resolution < Resolution::Open {
                     let passed = Resemblance {
-                        bug,
-                        scenario,
+                        bug: case.bug.clone(),
+                        scenario: cell.scenario.clone(),
                         reason,
                     };
                     self.suite.stores[cell.store].resemblances.push(passed);
                 } else if !self.has_failed() && self.suite.ended.is_none() {
-                    let problem = describe_open(&scenario, &bug, &reason, group);
+                    let message = resolution::describe_open(
+                        &format!("A failure in {}", cell.scenario),
+                        &case.bug,
+                        &reason,
+                        group.reference_problem.as_deref(),
+                    );
+                    let problem =
+                        Problem::new(Exit::Inconclusive, "resembles a known bug", &message);
                     self.suite.problems.push(problem);
                 }
             }
         }
     }
-}
-
-fn describe_open(scenario: &str, bug: &str, reason: &str, group: &Resemblances) -> Problem {
-    let why = match &group.reference_problem {
-        Some(why) => format!("No reference can run it: {}", why.trim_end_matches('.')),
-        None => "The runs do not decide whether it is a regression".to_owned(),
-    };
-    let advice = resolution::advise(bug);
-    // A summary shortens the message at its end, and the cause can be long.
-    let message = format!("A failure in {scenario} resembles {bug}, but {reason}. {advice}. {why}");
-    Problem::new(Exit::Inconclusive, "resembles a known bug", &message)
 }

@@ -6,17 +6,17 @@
 use std::collections::BTreeMap;
 
 use checker::known::{Failure, Likeness};
-use checker::verdict::Exit;
+use checker::verdict::Guarantee;
 
-use crate::campaign::Outcome;
 use crate::campaign::resolution::{Evidence, RUNS_MAX, Rerun, Resolution};
+use crate::run::Outcome;
 
 /// The most plans that are repeated for one failure.
 const PLANS_MAX: usize = 4;
 /// No further run starts once the runs of a scenario's failures have taken this long together.
 const TIME_MAX_MS: u64 = 45 * 60 * 1_000;
 
-/// What selects a plan of a scenario, apart from its gates.
+/// The seed and duration that select a plan of a scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct PlanId {
     pub(super) seed: u64,
@@ -28,8 +28,8 @@ struct LoggedRun {
     plan: PlanId,
     /// `None` for one of the suite's own runs.
     rerun: Option<Rerun>,
-    /// Whether a failure that it lacks would have been noticed.
-    is_conclusive: bool,
+    /// The guarantees of which a violation would have been noticed.
+    checked: Vec<Guarantee>,
     failures: Vec<Failure>,
 }
 
@@ -37,6 +37,11 @@ impl LoggedRun {
     fn has(&self, failure: &Failure) -> bool {
         let mut failures = self.failures.iter();
         failures.any(|other| failure.likeness(other) == Likeness::Same)
+    }
+
+    fn was_checked_for(&self, failure: &Failure) -> bool {
+        let guarantee = failure.guarantee;
+        guarantee.is_some_and(|guarantee| self.checked.contains(&guarantee))
     }
 
     fn is_of_reference(&self) -> bool {
@@ -80,8 +85,7 @@ impl Resemblances {
         let run = LoggedRun {
             plan,
             rerun,
-            is_conclusive: outcome.is_decided() && outcome.exit() != Exit::Inconclusive
-                || outcome.exit() == Exit::Known,
+            checked: outcome.checked.clone(),
             failures: outcome.shown.clone(),
         };
         let cases_before = self.cases.len();
@@ -151,7 +155,7 @@ impl Resemblances {
         let mut evidence = Evidence::of_resemblance(self.has_delays);
         for (rerun, run) in self.reruns(case) {
             let has_failed = run.has(&case.failure);
-            if has_failed || run.is_conclusive {
+            if has_failed || run.was_checked_for(&case.failure) {
                 evidence.add(rerun, has_failed);
             }
             let mut failures = run.failures.iter();
@@ -163,16 +167,19 @@ impl Resemblances {
 
     /// The resolution of a case. A pass needs all the runs that the rule asks for.
     pub(super) fn resolve(&self, case: &Case) -> Resolution {
-        if self.wanted(case).is_empty() {
-            self.evidence(case).resolve()
+        let evidence = self.evidence(case);
+        if self.wanted(case, &evidence).is_empty() {
+            evidence.resolve()
         } else {
             Resolution::Open
         }
     }
 
     /// The runs that a case needs next. Its plans take turns, and each is repeated at least once.
-    fn wanted(&self, case: &Case) -> Vec<(PlanId, Rerun)> {
-        let evidence = self.evidence(case);
+    fn wanted(&self, case: &Case, evidence: &Evidence) -> Vec<(PlanId, Rerun)> {
+        if evidence.resolve() == Resolution::Worse {
+            return Vec::new();
+        }
         let mut made: Vec<_> = self
             .reruns(case)
             .map(|(rerun, run)| (run.plan, rerun))
@@ -187,7 +194,7 @@ impl Resemblances {
             is_of_reference: false,
             omits_delays: false,
         };
-        for plan in plans().filter(|_| evidence.resolve() != Resolution::Worse) {
+        for plan in plans() {
             if !made.contains(&(plan, repeat)) {
                 made.push((plan, repeat));
             }
@@ -206,7 +213,7 @@ impl Resemblances {
             for (rerun, _) in self.reruns(case) {
                 *made.entry(rerun.is_of_reference).or_insert(0) += 1;
             }
-            let wanted = self.wanted(case);
+            let wanted = self.wanted(case, &self.evidence(case));
             let lacks_reference = self.reference_problem.is_some()
                 && wanted.iter().any(|(_, rerun)| rerun.is_of_reference);
             if lacks_reference || made.values().any(|runs| *runs >= RUNS_MAX) {
@@ -227,7 +234,7 @@ impl Resemblances {
 
 #[cfg(test)]
 mod tests {
-    use checker::verdict::{Guarantee, Verdict};
+    use checker::verdict::{Exit, Verdict};
 
     use super::*;
 
@@ -248,6 +255,7 @@ mod tests {
             exit: exit.code(),
             shown: kinds.iter().map(failure).collect(),
             resembled: vec!["everything".into()],
+            checked: vec![Guarantee::Watch],
             ..Outcome::default()
         }
     }
@@ -300,6 +308,17 @@ mod tests {
         let kinds: &[&str] = &["prev-kv"];
         let resolved = resolve(&[kinds; 100], |_, _| outcome(kinds));
         assert_eq!(resolved, (vec![Resolution::Shared], 7));
+    }
+
+    #[test]
+    fn repeats_that_another_known_bug_keeps_from_being_checked_excuse_nothing() {
+        let (resolutions, _) = resolve(&[&["prev-kv"]], |_, _| Outcome {
+            exit: Exit::Known.code(),
+            verdict: Some(Verdict::Violated),
+            checked: vec![Guarantee::ProcessStaysUp],
+            ..Outcome::default()
+        });
+        assert_eq!(resolutions, [Resolution::Open]);
     }
 
     #[test]

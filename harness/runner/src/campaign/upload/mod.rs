@@ -14,7 +14,7 @@ use anyhow::Context as _;
 use failpoints::process::Temporary;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use install::http::Url;
+use reqwest::Url;
 
 use super::random_seed;
 use super::shard::Shard;
@@ -70,12 +70,12 @@ impl Uploader {
     pub fn new(options: &UploadOptions, shard: Option<Shard>) -> anyhow::Result<Self> {
         let destination = match (&options.url, &options.command) {
             (Some(url), _) => {
-                let url = Url::parse(url).map_err(|why| {
+                let url = install::http::parse_url(url).map_err(|why| {
                     usage(format!(
                         "--upload: {why}; for other storage use --upload-command"
                     ))
                 })?;
-                Some(if url.is_prefix() {
+                Some(if url.path().ends_with('/') {
                     Destination::Prefix(url)
                 } else {
                     Destination::Object(url)
@@ -212,7 +212,9 @@ impl Uploader {
         pack(&dirs, depth, &archive).context("cannot write the archive")?;
         match destination {
             Destination::Prefix(url) => {
-                http::put(&url.child(&pending.name), &archive, self.timeout)
+                let mut object = url.clone();
+                object.set_path(&format!("{}{}", url.path(), pending.name));
+                http::put(&object, &archive, self.timeout)
             }
             Destination::Object(url) => http::put(url, &archive, self.timeout),
             Destination::Command(line) => command::run(line, &archive, &pending.name, self.timeout),

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use api::pb::storagepb::Entry;
 use checker::checks::crash_message;
 use checker::history::{CrashProblem, CrashQuery, CrashWindow};
-use checker::known::Symptom;
+use checker::known::Failure;
 use checker::verdict::FindingKind;
 use client::rpc::Credentials;
 use datadir::Wal;
@@ -65,7 +65,7 @@ impl Restarter<'_> {
                     .await?
             }
             (None, Some(StateResult::Bad(problem)))
-                if Symptom::of_crash_state(problem) == Symptom::of_crash_state(&window.problem) =>
+                if Failure::of_crash_state(problem) == Failure::of_crash_state(&window.problem) =>
             {
                 query_failure(problem, promised, &wal)
             }

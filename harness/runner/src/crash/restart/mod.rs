@@ -42,7 +42,6 @@ use super::served::Served;
 use super::timeline::{State, Timeline};
 use super::{OnProgress, Results};
 use crate::cluster::{Cluster, LoneMember, LoneSetup, RecordedProcess, Recordings};
-use crate::system::signals;
 
 /// How long a restarted member may take to serve.
 pub(super) const LIMIT: Duration = Duration::from_secs(20);
@@ -139,7 +138,7 @@ pub(super) struct Restarter<'a> {
     was_interrupted: AtomicBool,
 }
 
-/// What a signal does to the states of a batch that have not been started yet.
+/// The effect of a signal on the states of a batch that have not been started yet.
 #[derive(Clone, Copy)]
 enum OnSignal {
     Skip,
@@ -312,7 +311,7 @@ impl<'a> Restarter<'a> {
         });
         let interruption = async {
             match on_signal {
-                OnSignal::Skip => signals::ended().await,
+                OnSignal::Skip => self.cluster.options().deadline.wait_or_signal().await,
                 OnSignal::Continue => std::future::pending().await,
             };
             self.was_interrupted.store(true, Ordering::Relaxed);
@@ -420,7 +419,7 @@ impl<'a> Restarter<'a> {
         member: &LoneMember,
         work: impl Future<Output = anyhow::Result<T>>,
     ) -> Result<T, StateResult> {
-        let limit = LIMIT + self.cluster.time_allowance();
+        let limit = LIMIT + self.cluster.storage().time_allowance();
         let stopwatch = Stopwatch::start();
         let error = tokio::select! {
             _ = member.process.exit() => String::new(),

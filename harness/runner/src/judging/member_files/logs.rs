@@ -37,8 +37,8 @@ impl<'a> LogReader<'a> {
     /// Returns `None` if the run's wall time was not recorded.
     pub(super) fn new(run: &Run<'a>, member: &'a str, values: Values) -> Option<Self> {
         let start = run.processes().find(|event| event.member == member);
-        let period =
-            measure::segment_start(run)..=run.boundary().map_or(u64::MAX, |boundary| boundary.at);
+        let period = checker::measure::segment_start(run)
+            ..=run.boundary().map_or(u64::MAX, |boundary| boundary.at);
         Some(Self {
             member,
             values,

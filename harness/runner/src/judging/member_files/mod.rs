@@ -64,7 +64,7 @@ pub(crate) fn blocked_functions(dump: &Path) -> BTreeSet<String> {
 fn logged_values(report: &Report<'_>) -> Option<Values> {
     if report.run.shares_cluster() || report.plan.store.endpoints().is_some() {
         None
-    } else if test_record::is_test(report.plan, report.run.recorded) {
+    } else if test_record::is_test(report.run.recorded) {
         (report.plan.store.kind != StoreKind::Command).then_some(Values::Hidden)
     } else {
         Some(Values::Shown)

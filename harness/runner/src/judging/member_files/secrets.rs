@@ -1,8 +1,7 @@
 //! Removes passwords, tokens and private values from log text.
 
 use client::rpc::Credentials;
-
-const MASK: &str = "***";
+use deploy::secrets::{MASK, mask};
 
 /// The endings of the names of fields that hold secrets.
 const SECRET_NAMES: [&str; 5] = ["password", "passwd", "token", "secret", "authorization"];
@@ -34,7 +33,7 @@ fn is_hidden(name: &str, values: Values) -> bool {
 /// Masks the content of secret fields, and anything that has the form of a token or of credentials.
 pub(super) fn redact(text: &str, values: Values) -> String {
     let is_in_word = |char: char| char.is_ascii_alphanumeric() || matches!(char, '-' | '_' | '.');
-    let text = mask_addresses(text).replace(Credentials::of("").password(), "password of ");
+    let text = mask(text).replace(Credentials::of("").password(), "password of ");
     let (mut redacted, mut rest) = (String::with_capacity(text.len()), text.as_str());
     while let Some(start) = rest.find(is_in_word) {
         redacted += &rest[..start];
@@ -92,23 +91,6 @@ fn is_token(word: &str) -> bool {
             && rest.starts_with(|char: char| char.is_ascii_digit());
         is_simple || first.starts_with("eyJ")
     })
-}
-
-/// Masks the password in each `user:password@host`.
-fn mask_addresses(text: &str) -> String {
-    if !text.contains('@') {
-        return text.to_owned();
-    }
-    let mask = |word: &str| {
-        let (before, host) = word.rsplit_once('@')?;
-        let user = before.find("://").map_or(0, |scheme| scheme + 3);
-        let colon = user + before[user..].find(':')?;
-        Some(format!("{}:{MASK}@{host}", &before[..colon]))
-    };
-    let words = text.split_inclusive([' ', '\t', '\n', '"']);
-    words
-        .map(|word| mask(word).unwrap_or_else(|| word.to_owned()))
-        .collect()
 }
 
 #[cfg(test)]

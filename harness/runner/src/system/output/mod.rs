@@ -197,7 +197,7 @@ impl Output {
 
     /// The file to write the content to. It is readable and seekable, whatever the destination is.
     pub fn file(&self) -> &File {
-        &self.staged.file
+        self.staged.file()
     }
 
     /// The stream for the command's own messages, chosen so that they do not mix with this output.
@@ -217,14 +217,11 @@ impl Output {
     /// Moves or copies the content to its destination.
     pub fn commit(self) -> anyhow::Result<()> {
         let Self {
-            path,
-            kind,
-            mut staged,
-            ..
+            path, kind, staged, ..
         } = self;
-        let mut copy_to = |stream: io::Result<File>| {
-            staged.file.rewind()?;
-            io::copy(&mut staged.file, &mut stream?).map(drop)
+        let copy_to = |stream: io::Result<File>| {
+            staged.file().rewind()?;
+            io::copy(&mut staged.file(), &mut stream?).map(drop)
         };
         // Another file may have appeared there since the output was created.
         match Destination::resolve(&path, kind)? {
@@ -275,7 +272,6 @@ pub fn write(path: &Path, kind: OutputKind, content: &[u8]) -> anyhow::Result<()
 }
 
 /// Like [`write`], but leaves a stream alone. If the new content cannot be written, as on a full disk, the old is removed.
-#[doc(hidden)]
 pub fn write_if_file(path: &Path, kind: OutputKind, content: &[u8]) -> anyhow::Result<()> {
     let Destination::File(target) = Destination::resolve(path, kind)? else {
         return Ok(());
@@ -287,8 +283,8 @@ pub fn write_if_file(path: &Path, kind: OutputKind, content: &[u8]) -> anyhow::R
 /// Writes a whole file in a directory that gauntlet created, replacing whatever has that name.
 pub fn write_own(path: &Path, content: &[u8]) -> anyhow::Result<()> {
     StagedFile::beside(path, 0o666)
-        .and_then(|mut staged| {
-            staged.file.write_all(content)?;
+        .and_then(|staged| {
+            staged.file().write_all(content)?;
             staged.publish(path, true)
         })
         .with_context(|| format!("cannot write {}", path.display()))

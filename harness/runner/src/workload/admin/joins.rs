@@ -68,9 +68,9 @@ impl Admin {
             return Ok(());
         }
         tokio::time::sleep(JOIN_PAUSE).await;
-        let url = self.cluster.peer_url(member).await;
+        let url = self.cluster.roster().peer_url(member).await;
         if let Some(members) = self.find_list_with(&url).await? {
-            self.cluster.set_peers(member, &members).await?;
+            self.cluster.roster().set_peers(member, &members).await?;
         }
         // Another step may have stopped or started it meanwhile.
         if self.has_failed_join(member).await {
@@ -81,26 +81,27 @@ impl Admin {
 
     async fn has_failed_join(&self, member: &str) -> bool {
         self.cluster
+            .roster()
             .joining()
             .await
             .iter()
             .any(|name| name == member)
             && matches!(
-                self.cluster.unexpected_end(member).await,
+                self.cluster.host().unexpected_end(member).await,
                 Some(MemberEnded::Unheard { .. })
             )
     }
 
     /// The list of the first voter that has applied the addition of this peer URL.
     async fn find_list_with(&self, url: &str) -> anyhow::Result<Option<Vec<Member>>> {
-        for voter in self.cluster.serving().await {
+        for voter in self.cluster.roster().serving().await {
             let members = self.read_local_list(&voter).await?;
             let listed = members
                 .iter()
                 .find(|member| member.peer_urls.iter().any(|listed| listed == url));
             // A voter that lags may still list a removed member at this URL.
             if let Some(listed) = listed
-                && !self.cluster.is_replaced(listed.id).await
+                && !self.cluster.roster().is_replaced(listed.id).await
             {
                 return Ok(Some(members));
             }
@@ -111,7 +112,7 @@ impl Admin {
     /// A member's own list, which is empty if it does not respond.
     async fn read_local_list(&self, member: &str) -> anyhow::Result<Vec<Member>> {
         // Without a quorum, etcd accepts no login, and after a restart it serves only its peer port.
-        if let Some(endpoint) = self.cluster.peer_endpoint(member).await
+        if let Some(endpoint) = self.cluster.roster().peer_endpoint(member).await
             && let Some(page) = HttpClient::new(&endpoint)?.get("/members").await
             && let Ok(entries) = serde_json::from_str::<Vec<PeerEntry>>(&page.body)
         {

@@ -3,6 +3,8 @@
 use std::sync::LazyLock;
 
 use checker::history::{Outcome, Purpose, Request, Response};
+use client::caller::RecordAs;
+use client::rpc::Session;
 
 use super::{Admin, FULL_SCAN_LIMIT};
 use crate::workload::pages::Scan;
@@ -33,9 +35,9 @@ impl Admin {
         batch: &Request,
         first_put: Request,
     ) -> anyhow::Result<Outcome> {
-        let session = self.session(member, "").await?;
-        let mut session = session.lock().await.clone();
-        let call = async |_: &Request| {
+        let caller = self.caller(member, "").await?;
+        let mut own = caller.lock().await.clone();
+        let send = async |session: &mut Session, _: &Request| {
             let mut outcome = session.call(batch, FULL_SCAN_LIMIT).await;
             if let Outcome::Ok {
                 response: Response::Txn(txn),
@@ -45,10 +47,12 @@ impl Admin {
             }
             outcome
         };
-        let asked = self
-            .recorder
-            .ask(Purpose::Setup, 0, member, None, first_put, call);
-        Ok(asked.await?)
+        let record_as = RecordAs::Observation {
+            id: self.recorder.reserve_id(),
+            purpose: Purpose::Setup,
+            round: 0,
+        };
+        Ok(own.call_with(record_as, first_put, send).await?)
     }
 
     /// The scan that replaces a request, if it reads a member's content and that is large.
@@ -64,8 +68,8 @@ impl Admin {
         else {
             return None;
         };
-        let is_large =
-            self.preloaded.get().is_some() || self.cluster.data_bytes() >= PAGED_BYTES_MIN;
+        let is_large = self.preloaded.get().is_some()
+            || self.cluster.storage().data_bytes() >= PAGED_BYTES_MIN;
         let is_whole = !range.range_end.is_empty()
             && range.limit == 0
             && !range.keys_only

@@ -98,7 +98,7 @@ impl Leftovers {
 impl Admin {
     /// Whether a quorum may need a voter that was never started. Nothing can undo that.
     pub(crate) async fn may_lack_voter(&self) -> bool {
-        let started = self.cluster().voters().await.len();
+        let started = self.cluster().roster().voters().await.len();
         let unstarted = &self.left().lock().unstarted_voters;
         let added = unstarted.values().filter(|was_added| **was_added).count();
         !unstarted.is_empty() && added.max(1) >= started
@@ -108,7 +108,7 @@ impl Admin {
     pub(crate) async fn follow_unknown_removals(&self) -> anyhow::Result<()> {
         let ids = self.left().lock().unknown_removals.clone();
         for id in ids {
-            let Some(name) = self.cluster().name_of(id).await else {
+            let Some(name) = self.cluster().roster().name_of(id).await else {
                 continue;
             };
             let list = Request::Cluster(ClusterRequest::List { linearizable: true });
@@ -125,7 +125,7 @@ impl Admin {
 
     /// Clears every alarm that the nemesis raised or may have raised. An alarm that cannot be cleared is retried on
     /// the next call. Fails if the recorder has stopped.
-    pub async fn take_back_alarms(&self) -> anyhow::Result<()> {
+    pub(crate) async fn take_back_alarms(&self) -> anyhow::Result<()> {
         let alarms: Vec<_> = self.left().lock().alarms.keys().copied().collect();
         for (member, corrupt) in &alarms {
             let clear = Request::Maintenance(AlarmClear {
@@ -139,7 +139,7 @@ impl Admin {
 
     /// Undoes the nemesis's lasting changes other than alarms: sets auth to match the last acknowledged change, and
     /// cancels a downgrade that the members have not carried out.
-    pub async fn take_back_rest(&self) -> anyhow::Result<()> {
+    pub(crate) async fn take_back_rest(&self) -> anyhow::Result<()> {
         let (auth, downgrade) = {
             let state = self.left().lock();
             (state.auth, state.downgrade.clone())
@@ -148,7 +148,7 @@ impl Admin {
             self.settle_auth(CLEANUP_TIMEOUT).await?;
         }
         if let Some(to) = downgrade
-            && let Ok(release) = self.cluster().release().await
+            && let Ok(release) = self.cluster().roster().release().await
             && to != format!("{}.{}", release.major, release.minor)
         {
             self.try_for(CLEANUP_TIMEOUT, Request::Maintenance(DowngradeCancel))
@@ -167,7 +167,7 @@ impl Admin {
             AuthRequest::Disable
         };
         for round in 0.. {
-            for member in self.cluster().serving().await {
+            for member in self.cluster().roster().serving().await {
                 for user in [Some("root"), None] {
                     let change = Request::Auth(change.clone());
                     let asked = self.ask_as(Purpose::WindDown, round, &member, user, change);

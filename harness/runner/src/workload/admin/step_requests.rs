@@ -122,9 +122,9 @@ impl Admin {
     pub(super) async fn is_overdue(&self, timer: &mut RetryTimer) -> anyhow::Result<bool> {
         let step = self.step.as_ref();
         if let Some(since) = step.and_then(|step| step.state().background_since)
-            && self.cluster.disruptions().has_any_after(since)
+            && self.cluster.roster().disruptions().has_any_after(since)
             && timer.began.elapsed() < OUTAGE_LIMIT
-            && self.cluster.has_outage().await?
+            && self.cluster.network().has_outage().await?
         {
             timer.restarted = Instant::now();
         }

@@ -3,9 +3,10 @@
 use std::collections::HashMap;
 use std::sync::{MutexGuard, PoisonError};
 
-use api::errors::{is_auth_old_revision, is_invalid_auth_token, is_learner};
+use api::errors::is_learner;
 use checker::history::{Bytes, Outcome, Purpose, RangeRequest, Request};
-use client::rpc::{Credentials, Session};
+use client::caller::{Caller, is_token_outdated};
+use client::rpc::Credentials;
 
 use super::Admin;
 
@@ -13,66 +14,110 @@ use super::Admin;
 pub(super) type TokenIssuers = HashMap<(String, String), String>;
 
 impl Admin {
-    /// Gives a session with `member` a token of `user`. A learner rejects logins, but accepts a token from a voter.
+    /// Gives a caller a new token of `user`. A learner rejects logins, but accepts a token from a voter.
     pub(super) async fn authenticate(
         &self,
-        session: &mut Session,
+        caller: &mut Caller,
         round: u32,
-        member: &str,
         user: &str,
     ) -> anyhow::Result<Outcome> {
-        let outcome = self
-            .send(
-                session,
-                Purpose::Watchdog,
-                round,
-                member,
-                None,
-                log_in(user),
-            )
-            .await?;
+        let login = Credentials::of(user).login();
+        let outcome = self.send(caller, Purpose::Watchdog, round, login).await?;
         if !matches!(&outcome, Outcome::Error { code, message, .. } if is_learner(*code, message)) {
-            self.token_issuers().remove(&(member.into(), user.into()));
+            self.token_issuers()
+                .remove(&(caller.member().into(), user.into()));
             return Ok(outcome);
         }
-        let elsewhere = self.log_in_elsewhere(session, round, member, user).await?;
+        let elsewhere = self.log_in_elsewhere(caller, round, user).await?;
         Ok(elsewhere.unwrap_or(outcome))
     }
 
-    /// Gives root's session with `member` a token from another voter, and returns whether one issued it.
+    /// Authenticates as `user` with the password that the harness assigns to `owner`, and caches the token.
+    pub async fn log_in(
+        &self,
+        purpose: Purpose,
+        round: u32,
+        member: &str,
+        (user, owner): (&str, &str),
+    ) -> anyhow::Result<Outcome> {
+        let caller = self.caller(member, user).await?;
+        let mut caller = caller.lock().await;
+        let login = Credentials::of(owner).login_as(user);
+        self.send(&mut caller, purpose, round, login).await
+    }
+
+    /// Sends a request with `user`'s cached token, however old it is. Does nothing if there is no token.
+    pub(crate) async fn ask_with_old_token(
+        &self,
+        member: &str,
+        user: &str,
+        request: Request,
+    ) -> anyhow::Result<()> {
+        let caller = self.caller(member, user).await?;
+        let caller = caller.lock().await;
+        if caller.session.has_token() {
+            // Only the clone drops a rejected token.
+            self.send(&mut caller.clone(), Purpose::AuthOutdated, 0, request)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Sends a request with `user`'s cached token, and keeps that token if the member rejects it.
+    pub(crate) async fn ask_with_cached_token(
+        &self,
+        purpose: Purpose,
+        member: &str,
+        user: &str,
+        request: Request,
+    ) -> anyhow::Result<Outcome> {
+        let caller = self.caller(member, user).await?;
+        let caller = caller.lock().await;
+        let mut own = caller.clone();
+        own.is_user_implied = true;
+        self.send(&mut own, purpose, 0, request).await
+    }
+
+    /// Sends a request with a token that no member issued.
+    pub(crate) async fn ask_with_forged_token(
+        &self,
+        member: &str,
+        token: &'static str,
+        request: Request,
+    ) -> anyhow::Result<()> {
+        let mut caller = self.new_caller(member, "root").await?;
+        caller.session.take_token(token);
+        self.send(&mut caller, Purpose::AuthOutdated, 0, request)
+            .await?;
+        Ok(())
+    }
+
+    /// Gives root's caller of `member` a token from another voter, and returns whether one issued it.
     pub(crate) async fn borrow_token(&self, member: &str) -> anyhow::Result<bool> {
-        let session = self.session(member, "root").await?;
-        let mut session = session.lock().await;
-        let login = self.log_in_elsewhere(&mut session, 0, member, "root");
+        let caller = self.caller(member, "root").await?;
+        let mut caller = caller.lock().await;
+        let login = self.log_in_elsewhere(&mut caller, 0, "root");
         Ok(login.await?.is_some())
     }
 
-    /// Copies the token of the first voter other than `member` that accepts a login, and returns that response.
+    /// Copies the token of the first other voter that accepts a login, and returns that response.
     async fn log_in_elsewhere(
         &self,
-        session: &mut Session,
+        caller: &mut Caller,
         round: u32,
-        member: &str,
         user: &str,
     ) -> anyhow::Result<Option<Outcome>> {
-        let mut voters = self.cluster.serving().await;
-        voters.retain(|voter| voter != member);
+        let mut voters = self.cluster.roster().serving().await;
+        voters.retain(|voter| voter != caller.member());
         for voter in voters {
-            let mut voter_session = Session::new(&self.cluster.endpoint(&voter).await?)?;
-            let purpose = Purpose::Watchdog;
+            let mut issuer = self.new_caller(&voter, user).await?;
+            let login = Credentials::of(user).login();
             let outcome = self
-                .send(
-                    &mut voter_session,
-                    purpose,
-                    round,
-                    &voter,
-                    None,
-                    log_in(user),
-                )
+                .send(&mut issuer, Purpose::Watchdog, round, login)
                 .await?;
             if outcome.response().is_some() {
-                session.copy_token_from(&voter_session);
-                let owner = (member.to_owned(), user.to_owned());
+                caller.session.copy_token_from(&issuer.session);
+                let owner = (caller.member().to_owned(), user.to_owned());
                 self.token_issuers().insert(owner, voter);
                 return Ok(Some(outcome));
             }
@@ -99,20 +144,9 @@ impl Admin {
 
     /// Whether a member rejects root's cached token as invalid. The token is not renewed.
     pub(crate) async fn rejects_token(&self, member: &str) -> anyhow::Result<bool> {
-        let session = self.session(member, "root").await?;
-        let mut session = session.lock().await;
-        let sent = self.send(
-            &mut session,
-            Purpose::Watchdog,
-            0,
-            member,
-            Some("root"),
-            probe(),
-        );
+        let sent = self.ask_with_cached_token(Purpose::Watchdog, member, "root", probe());
         Ok(match sent.await? {
-            Outcome::Error { code, message, .. } => {
-                is_invalid_auth_token(code, &message) || is_auth_old_revision(code, &message)
-            }
+            Outcome::Error { code, message, .. } => is_token_outdated(code, &message),
             Outcome::Ok { .. } => false,
         })
     }
@@ -123,11 +157,4 @@ fn probe() -> Request {
         key: Bytes::from("gauntlet/token"),
         ..Default::default()
     })
-}
-
-fn log_in(user: &str) -> Request {
-    Request::Authenticate {
-        user: user.to_owned(),
-        password: Credentials::of(user).password_name(),
-    }
 }

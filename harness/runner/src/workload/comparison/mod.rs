@@ -14,8 +14,7 @@ use anyhow::ensure;
 use api::release::Release;
 use checker::history::words::{and, count};
 use checker::history::{
-    AccountsRequest, Bytes, ClusterRequest, MaintenanceRequest, Outcome, Purpose, RangeRequest,
-    Request, Response, StatusResponse,
+    Bytes, MaintenanceRequest, Outcome, Purpose, RangeRequest, Request, Response, StatusResponse,
 };
 use futures_util::future::join_all;
 use scenarios::plan::StoreKind;
@@ -23,6 +22,7 @@ use scenarios::stores::Feature;
 use tokio::time::sleep;
 
 use crate::workload::admin::{Admin, Delivery, Sender, ready_read};
+use crate::workload::member_state::Part;
 
 /// The timeout of a request, and of the wait for lagging members, unless a step has asked for the comparison.
 const SHORT_LIMIT: Duration = Duration::from_secs(2);
@@ -70,7 +70,7 @@ pub(crate) async fn at_step(
 /// Reads all members after the traffic, before the harness clears alarms, revokes leases or disables auth.
 pub(crate) async fn at_end(admin: &Admin) {
     let cluster = admin.cluster();
-    let members = cluster.names().await;
+    let members = cluster.roster().names().await;
     if members.len() < 2 || cluster.options().store.kind == StoreKind::Command {
         return;
     }
@@ -125,9 +125,9 @@ type Statuses<'a> = BTreeMap<&'a str, StatusResponse>;
 impl<'a> Comparison<'a> {
     async fn begin(admin: &'a Admin, candidates: &'a [String], occasion: Occasion) -> Self {
         let cluster = admin.cluster();
-        let mut serving = cluster.serving().await;
+        let mut serving = cluster.roster().serving().await;
         serving.retain(|voter| !admin.is_stuck(voter));
-        let has_quorum = 2 * serving.len() > cluster.voters().await.len();
+        let has_quorum = 2 * serving.len() > cluster.roster().voters().await.len();
         let mut comparison = Self {
             admin,
             occasion,
@@ -137,11 +137,11 @@ impl<'a> Comparison<'a> {
             voters: Vec::new(),
         };
         for member in candidates {
-            let is_connected = has_quorum && !cluster.is_cut_off(member).await;
+            let is_connected = has_quorum && !cluster.roster().is_cut_off(member).await;
             // A login needs a quorum.
             let can_respond = (is_connected || !admin.auth_is_on())
-                && cluster.is_running(member).await
-                && !cluster.is_paused(member).await
+                && cluster.roster().is_running(member).await
+                && !cluster.roster().is_paused(member).await
                 && !admin.is_stuck(member);
             if !can_respond {
                 continue;
@@ -164,7 +164,7 @@ impl<'a> Comparison<'a> {
 
     /// Returns `None` if the request fails. The checker lists what was not compared.
     async fn ask(&self, member: &str, request: Request) -> Option<Response> {
-        let _poll = self.admin.cluster().begin_poll(member).await?;
+        let _poll = self.admin.cluster().host().begin_poll(member).await?;
         let sender = Sender {
             purpose: Purpose::Comparison,
             round: self.number,
@@ -227,7 +227,13 @@ impl<'a> Comparison<'a> {
             let mut lagging = Vec::new();
             for member in &self.connected {
                 if !statuses.get(member).is_some_and(has_caught_up)
-                    && self.admin.cluster().begin_poll(member).await.is_some()
+                    && self
+                        .admin
+                        .cluster()
+                        .host()
+                        .begin_poll(member)
+                        .await
+                        .is_some()
                 {
                     lagging.push(*member);
                 }
@@ -253,8 +259,7 @@ impl<'a> Comparison<'a> {
         if let Some(voter) = self.voters.iter().max_by_key(applied)
             && self.has(Feature::Alarm)
         {
-            let request = Request::Maintenance(MaintenanceRequest::AlarmList);
-            self.ask(voter, request).await;
+            self.ask(voter, Part::Alarms.request()).await;
         }
     }
 
@@ -285,12 +290,10 @@ impl<'a> Comparison<'a> {
         if index.is_some() {
             self.read_statuses(&responders).await;
             if self.has(Feature::Lease) && self.has(Feature::LeaseList) {
-                self.ask_each(&voters, Request::LeaseList).await;
+                self.ask_each(&voters, Part::Leases.request()).await;
             }
             if self.has(Feature::Membership) {
-                let linearizable = false;
-                let list = Request::Cluster(ClusterRequest::List { linearizable });
-                self.ask_each(&voters, list).await;
+                self.ask_each(&voters, Part::Members.request()).await;
             }
         }
         let after = self.read_statuses(&responders).await;
@@ -315,7 +318,7 @@ impl<'a> Comparison<'a> {
     /// Hashes each member at its own revision, and at the lower ones of the others. Returns the members whose hash can
     /// be compared.
     async fn read_hashes(&self, voters: &[&'a str]) -> BTreeSet<&'a str> {
-        let is_large = self.admin.cluster().data_bytes() > HASHED_BYTES_MAX;
+        let is_large = self.admin.cluster().storage().data_bytes() > HASHED_BYTES_MAX;
         if !self.has(Feature::HashKv) || is_large && self.occasion != Occasion::Step {
             return BTreeSet::new();
         }
@@ -396,12 +399,11 @@ impl<'a> Comparison<'a> {
         for _ in 0..2 {
             let mut states = BTreeSet::new();
             for voter in &self.voters {
-                let request = Request::Accounts(AccountsRequest::Status);
                 if let Some(Response::Accounts {
                     listed,
                     auth_revision,
                     ..
-                }) = self.ask(voter, request).await
+                }) = self.ask(voter, Part::AuthStatus.request()).await
                 {
                     states.insert((auth_revision, listed));
                 }

@@ -23,10 +23,10 @@ pub(crate) async fn watch(admin: &Admin) -> Infallible {
     loop {
         sleep(LOG_POLL).await;
         let cluster = admin.cluster();
-        let mut members = cluster.names().await;
+        let mut members = cluster.roster().names().await;
         logs.retain(|member, _| members.contains(member));
         let mut receivers = Vec::new();
-        for (member, path) in cluster.log_files().await {
+        for (member, path) in cluster.host().log_files().await {
             if !members.contains(&member) {
                 continue;
             }
@@ -38,7 +38,7 @@ pub(crate) async fn watch(admin: &Admin) -> Infallible {
         // With auth, a request can crash a member that is installing a snapshot (`auth-reads-closed-backend`).
         members.retain(|member| logs.get(member).is_none_or(|log| !log.is_installing()));
         receivers.retain(|receiver| members.contains(receiver));
-        if !receivers.is_empty() && cluster.data_bytes() <= HASHED_BYTES_MAX {
+        if !receivers.is_empty() && cluster.storage().data_bytes() <= HASHED_BYTES_MAX {
             Box::pin(compare(&admin, &members, receivers)).await;
         }
     }
@@ -48,7 +48,7 @@ pub(crate) async fn watch(admin: &Admin) -> Infallible {
 async fn compare(admin: &Admin, members: &[String], mut receivers: Vec<String>) {
     let comparison = Comparison::begin(admin, members, Occasion::Snapshot).await;
     // Learners reject HashKV. The polls of Status show their revisions and alarms.
-    let voters = admin.cluster().voters().await;
+    let voters = admin.cluster().roster().voters().await;
     receivers.retain(|receiver| {
         voters.contains(receiver) && comparison.members.contains(&receiver.as_str())
     });

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use checker::history::{HealthProbe, ObservationRecord, ResourceSample};
+use checker::measure::HEALTH_PATHS;
 use client::connect::HttpClient;
-use measure::HEALTH_PATHS;
 use scenarios::plan::{Act, Action, Plan};
 use tokio::sync::{RwLock, watch};
 use tokio::task::JoinSet;
@@ -44,7 +44,7 @@ pub(super) async fn poll(
     if paths.is_empty() || plan.has_survey() {
         return Ok(());
     }
-    let mut present = admin.cluster().present();
+    let mut present = admin.cluster().roster().present();
     let (mut polled, mut tasks) = (BTreeMap::new(), JoinSet::new());
     loop {
         let members = present.borrow_and_update().clone();
@@ -56,7 +56,7 @@ pub(super) async fn poll(
             // Dropping the sender ends the member's probes.
             let (sender, is_present) = watch::channel(());
             polled.insert(member.clone(), sender);
-            let http = HttpClient::new(&admin.cluster().http_endpoint(&member).await?)?;
+            let http = HttpClient::new(&admin.cluster().roster().http_endpoint(&member).await?)?;
             for &(path, interval) in &paths {
                 let endpoint = HealthEndpoint {
                     admin: admin.clone(),
@@ -125,7 +125,7 @@ impl HealthEndpoint {
         while is_present.has_changed().is_ok() {
             // A scenario pauses its clients to keep the cluster idle.
             if clients.is_open()
-                && let Some(_poll) = cluster.begin_poll(&self.member).await
+                && let Some(_poll) = cluster.host().begin_poll(&self.member).await
             {
                 let _pending = match &self.pending {
                     Some(pending) => Some(pending.0.read().await),

@@ -42,7 +42,7 @@ pub(super) async fn poll(admin: &Admin, plan: &Plan, clients: &Gate) -> Infallib
             continue;
         }
         round += 1;
-        let serving = admin.cluster().serving().await;
+        let serving = admin.cluster().roster().serving().await;
         let Some(member) = serving.get(round as usize % serving.len().max(1)).cloned() else {
             continue;
         };
@@ -61,5 +61,5 @@ pub(super) async fn poll(admin: &Admin, plan: &Plan, clients: &Gate) -> Infallib
 
 /// A list of a cluster that others share has an unknown age, and a survey counts every request.
 fn can_list_leases(admin: &Admin, plan: &Plan) -> bool {
-    !lacks(plan, Feature::LeaseList) && !admin.cluster().is_shared() && !plan.has_survey()
+    !lacks(plan, Feature::LeaseList) && !admin.cluster().host().is_shared() && !plan.has_survey()
 }

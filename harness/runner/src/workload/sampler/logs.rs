@@ -5,7 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use checker::history::{LogMatches, ObservationRecord};
-use measure::limits::Settings;
+use checker::measure::limits::Settings;
+use deploy::secrets;
 use tokio::sync::Mutex;
 
 use crate::cluster::LogTail;
@@ -23,6 +24,7 @@ pub(crate) struct LogSearch {
 struct MemberLog {
     /// The offset of the first unread line.
     offset: u64,
+    has_mask: bool,
     /// For each text, its matches in the whole run, and how many of them are recorded.
     matches: Vec<(LogMatches, u64)>,
 }
@@ -43,7 +45,7 @@ impl LogSearch {
         if self.texts.is_empty() {
             return Ok(Vec::new());
         }
-        let mut files = BTreeMap::from_iter(admin.cluster().log_files().await);
+        let mut files = BTreeMap::from_iter(admin.cluster().host().log_files().await);
         let (texts, mut members) = (self.texts.clone(), self.members.clone().lock_owned().await);
         let search = move || {
             files.retain(|_, file| file.exists());
@@ -65,21 +67,40 @@ impl LogSearch {
         let mut members = self.members.lock().await;
         let mut stale = Vec::new();
         for text in &self.texts {
-            let is_logged = |(all, _): &(LogMatches, u64)| all.text == *text && all.count > 0;
             let mut is_stale = !members.is_empty();
             for (member, log) in members.iter() {
                 is_stale = is_stale
-                    && !log.matches.iter().any(is_logged)
-                    && admin.cluster().cannot_log(member, text).await;
+                    && !log.has_logged(text)
+                    && admin.cluster().instruments().cannot_log(member, text).await;
             }
             if is_stale {
                 stale.push(text.as_str());
             }
         }
         for log in members.values_mut() {
-            log.matches.retain(|(all, _)| !stale.contains(&&*all.text));
+            log.forget(&stale);
         }
         stale
+    }
+
+    /// Stops counting the texts that no member has logged, and that a mask may have replaced. Returns them.
+    pub(super) async fn take_masked(&self, admin: &Admin) -> Vec<&str> {
+        let mut members = self.members.lock().await;
+        if admin.cluster().host().log_filter().is_none()
+            || !members.values().any(|log| log.has_mask)
+        {
+            return Vec::new();
+        }
+        let mut masked = Vec::new();
+        for text in self.texts.iter().filter(|text| secrets::may_hide(text)) {
+            if !members.values().any(|log| log.has_logged(text)) {
+                masked.push(text.as_str());
+            }
+        }
+        for log in members.values_mut() {
+            log.forget(&masked);
+        }
+        masked
     }
 
     /// Records the matches that were found since the last call.
@@ -107,6 +128,7 @@ impl MemberLog {
         };
         Self {
             offset: 0,
+            has_mask: false,
             matches: texts.iter().map(|text| (no_matches(text), 0)).collect(),
         }
     }
@@ -114,6 +136,7 @@ impl MemberLog {
     fn advance(&mut self, file: &Path) -> anyhow::Result<()> {
         let mut tail = LogTail::open(file, self.offset)?;
         tail.each_line(|line| {
+            self.has_mask |= line.contains(secrets::MASK);
             for (matches, _) in self
                 .matches
                 .iter_mut()
@@ -127,6 +150,15 @@ impl MemberLog {
         })?;
         self.offset = tail.offset()?;
         Ok(())
+    }
+
+    fn has_logged(&self, text: &str) -> bool {
+        let mut matches = self.matches.iter();
+        matches.any(|(all, _)| all.text == text && all.count > 0)
+    }
+
+    fn forget(&mut self, texts: &[&str]) {
+        self.matches.retain(|(all, _)| !texts.contains(&&*all.text));
     }
 
     fn take_new(&mut self, at: u64) -> Vec<LogMatches> {

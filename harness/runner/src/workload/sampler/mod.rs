@@ -1,4 +1,4 @@
-//! Records the observations from which the `measure` crate computes a run's measurements: resources before traffic
+//! Records the observations from which `checker::measure` computes a run's measurements: resources before traffic
 //! and at rest, and health and scheduling during traffic.
 
 mod health;
@@ -10,7 +10,8 @@ mod scheduler;
 use std::time::{Duration, Instant};
 
 use checker::history::{FaultPhase, ObservationRecord, ResourceSample};
-use measure::limits::{Limit, are_met_at_rest};
+use checker::measure::limits::{Limit, are_met_at_rest};
+use deploy::secrets::MayBeMasked;
 use scenarios::plan::Plan;
 
 pub(crate) use self::logs::LogSearch;
@@ -93,7 +94,7 @@ impl<'a> Sampler<'a> {
             let at_rest = resources::sample_members(admin, self.plan, true).await?;
             let logs = self.logs.advance(admin).await?;
             let samples = Vec::from_iter(self.at_start.iter().chain(&at_rest));
-            let is_settled = is_late || at_rest.iter().all(measure::is_settled);
+            let is_settled = is_late || at_rest.iter().all(checker::measure::is_settled);
             if is_last || is_settled && are_met_at_rest(&settings, &samples, &Vec::from_iter(&logs))
             {
                 break at_rest;
@@ -101,27 +102,33 @@ impl<'a> Sampler<'a> {
             tokio::time::sleep(SETTLE_POLL).await;
         };
         self.record_stale_metrics(&at_rest).await?;
-        self.record_stale_messages().await?;
+        self.record_uncounted_messages().await?;
         for record in at_rest.into_iter().map(ObservationRecord::Resources) {
             admin.recorder().observe(record).await?;
         }
         self.logs.record(admin).await
     }
 
-    /// Records the log messages that limits count, and that the build lacks.
-    async fn record_stale_messages(&self) -> anyhow::Result<()> {
+    /// Records the log messages that limits count, and that the build lacks or a mask may hide.
+    async fn record_uncounted_messages(&self) -> anyhow::Result<()> {
         let cluster = self.admin.cluster();
+        let mut reasons = Vec::new();
         for text in self.logs.take_stale(self.admin).await {
             let stale = StaleAnchor::absent_message(text);
-            if cluster.tolerates_stale_anchors() {
-                cluster.record_stale(&stale).await?;
+            if cluster.instruments().tolerates_stale_anchors() {
+                cluster.instruments().record_stale(&stale).await?;
             } else {
-                let step = self.plan.first_unplanned_step();
-                self.admin
-                    .recorder()
-                    .fault(step, "limit", &[], FaultPhase::Skipped, stale.to_string())
-                    .await?;
+                reasons.push(stale.to_string());
             }
+        }
+        let masked = self.logs.take_masked(self.admin).await;
+        reasons.extend(masked.iter().map(|_| MayBeMasked.to_string()));
+        for reason in reasons {
+            let step = self.plan.first_unplanned_step();
+            self.admin
+                .recorder()
+                .fault(step, "limit", &[], FaultPhase::Skipped, reason)
+                .await?;
         }
         Ok(())
     }
@@ -129,7 +136,7 @@ impl<'a> Sampler<'a> {
     /// Records the metrics that limits need, and that a member does not have among its others.
     async fn record_stale_metrics(&self, samples: &[ResourceSample]) -> anyhow::Result<()> {
         let cluster = self.admin.cluster();
-        if !cluster.tolerates_stale_anchors() {
+        if !cluster.instruments().tolerates_stale_anchors() {
             return Ok(());
         }
         for family in limit_settings(self.plan)
@@ -140,7 +147,10 @@ impl<'a> Sampler<'a> {
                 !sample.metrics.is_empty() && !sample.metrics.contains_key(family)
             };
             if samples.iter().any(lacks) {
-                cluster.record_stale(&StaleAnchor::metric(family)).await?;
+                cluster
+                    .instruments()
+                    .record_stale(&StaleAnchor::metric(family))
+                    .await?;
             }
         }
         Ok(())

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use checker::history::{ObservationRecord, Purpose, ResourceSample};
+use checker::measure::{HEALTH_PATHS, HTTP_PATHS};
 use client::connect::{HttpClient, HttpResponse};
 use futures_util::future::try_join_all;
-use measure::{HEALTH_PATHS, HTTP_PATHS};
 use scenarios::plan::{Plan, StoreKind};
 
 use crate::cluster::usage;
@@ -21,7 +21,7 @@ pub(super) async fn sample_members(
     plan: &Plan,
     at_rest: bool,
 ) -> anyhow::Result<Vec<ResourceSample>> {
-    let members = admin.cluster().names().await;
+    let members = admin.cluster().roster().names().await;
     let samples = members
         .iter()
         .map(|member| sample_member(admin, plan, member, at_rest));
@@ -35,10 +35,10 @@ async fn sample_member(
     at_rest: bool,
 ) -> anyhow::Result<Option<ResourceSample>> {
     let cluster = admin.cluster();
-    let Some(pid) = cluster.pid(member).await else {
+    let Some(pid) = cluster.host().pid(member).await else {
         return Ok(None);
     };
-    let data_dir = cluster.visible_data_dir(member).await?;
+    let data_dir = cluster.storage().visible_data_dir(member).await?;
     let read = move || ResourceSample {
         at_rest,
         open_files: usage::open_files(pid),
@@ -49,12 +49,12 @@ async fn sample_member(
     let mut sample = tokio::task::spawn_blocking(read).await?;
     sample.at = admin.recorder().clock().now();
     member.clone_into(&mut sample.member);
-    if cluster.is_paused(member).await || admin.is_stuck(member) {
+    if cluster.roster().is_paused(member).await || admin.is_stuck(member) {
         return Ok(Some(sample));
     }
     // The embedded store serves only gRPC.
     if plan.store.kind != StoreKind::Embedded {
-        let http = HttpClient::new(&cluster.http_endpoint(member).await?)?;
+        let http = HttpClient::new(&cluster.roster().http_endpoint(member).await?)?;
         read_endpoints(&http, plan, &mut sample).await;
     }
     sample.db_size = match sample.metrics.get(DB_SIZE) {
@@ -71,7 +71,7 @@ async fn sample_member(
 /// measurements.
 pub(crate) async fn record_held_resources(admin: &Admin, member: &str) -> anyhow::Result<()> {
     let cluster = admin.cluster();
-    let Some(pid) = cluster.pid(member).await else {
+    let Some(pid) = cluster.host().pid(member).await else {
         return Ok(());
     };
     let mut sample = ResourceSample {
@@ -80,12 +80,12 @@ pub(crate) async fn record_held_resources(admin: &Admin, member: &str) -> anyhow
         open_files: tokio::task::spawn_blocking(move || usage::open_files(pid)).await?,
         ..ResourceSample::default()
     };
-    let http = HttpClient::new(&cluster.http_endpoint(member).await?)?;
+    let http = HttpClient::new(&cluster.roster().http_endpoint(member).await?)?;
     if let Some(response) = http.get("/metrics").await {
-        sample.metrics = measure::parse_metrics(&response.body);
+        sample.metrics = checker::measure::parse_metrics(&response.body);
         sample
             .metrics
-            .retain(|family, _| measure::is_resource_family(family));
+            .retain(|family, _| checker::measure::is_resource_family(family));
     }
     Ok(admin
         .recorder()
@@ -106,7 +106,7 @@ async fn read_endpoints(http: &HttpClient, plan: &Plan, sample: &mut ResourceSam
     };
     sample.http.insert("/metrics".into(), response.status);
     if response.status == 200 {
-        sample.metrics = measure::parse_metrics(&response.body);
+        sample.metrics = checker::measure::parse_metrics(&response.body);
         let limited = limited_names(plan, "metric:").chain(limited_names(plan, "metric_family:"));
         let limited: BTreeSet<_> = limited.collect();
         // The other families describe the Go runtime and the process.
@@ -149,8 +149,8 @@ fn limited_names<'a>(plan: &'a Plan, prefix: &'a str) -> impl Iterator<Item = &'
 /// Records the memory of each running member. Sends no request, since faults may be active.
 pub(super) async fn record_memory(admin: &Admin) -> anyhow::Result<()> {
     let (cluster, recorder) = (admin.cluster(), admin.recorder());
-    for member in cluster.names().await {
-        let Some(pid) = cluster.pid(&member).await else {
+    for member in cluster.roster().names().await {
+        let Some(pid) = cluster.host().pid(&member).await else {
             continue;
         };
         let sample = ResourceSample {

@@ -62,8 +62,8 @@ impl<'a> SchedulerSampler<'a> {
     async fn advance(&mut self) -> anyhow::Result<SchedulerSample> {
         let cluster = self.admin.cluster();
         let mut pids = Vec::new();
-        for member in cluster.names().await {
-            pids.extend(cluster.pid(&member).await);
+        for member in cluster.roster().names().await {
+            pids.extend(cluster.host().pid(&member).await);
         }
         let (since, previous, counts_io) = (self.since, self.previous.clone(), self.counts_io);
         let clock = self.admin.recorder().clock();

@@ -26,7 +26,11 @@ impl BudgetPace {
     /// The pace of traffic that starts now; `None` if it needs none.
     pub(crate) fn start(cluster: &Cluster, plan: &Plan) -> Option<Self> {
         let time = Duration::from_millis(plan.traffic.time_ms);
-        let gateway = cluster.gateway().filter(|_| time >= LONG_RUN)?.clone();
+        let gateway = cluster
+            .host()
+            .gateway()
+            .filter(|_| time >= LONG_RUN)?
+            .clone();
         Some(Self {
             budget: gateway.cluster().remaining_budget(),
             gateway,

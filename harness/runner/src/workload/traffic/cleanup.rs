@@ -30,7 +30,7 @@ impl Cleanup {
 
     /// Runs after a boundary, while clients send requests.
     pub(crate) async fn run(&mut self, admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
-        if let Some(member) = admin.cluster().serving().await.first() {
+        if let Some(member) = admin.cluster().roster().serving().await.first() {
             self.revoke_leases(admin, plan, member).await?;
             self.delete_lists(admin, member).await?;
         }
@@ -69,7 +69,7 @@ impl Cleanup {
     }
 
     async fn delete_lists(&self, admin: &Admin, member: &str) -> anyhow::Result<()> {
-        for key in self.clients.seen.lists.take_abandoned() {
+        for key in self.clients.lists.take_abandoned() {
             let delete = Request::Delete(DeleteRequest {
                 key,
                 ..DeleteRequest::default()

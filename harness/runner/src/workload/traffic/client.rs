@@ -1,9 +1,11 @@
 //! A client that is pinned to one member and sends one unary request at a time.
 
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use checker::history::{ErrorOrigin, Outcome, Request, Response};
+use client::caller::{Caller, RecordAs, Retry};
 use client::recorder::{Recorder, RecorderGone};
 use client::rpc::{Endpoint, RenewalStream, Session};
 use scenarios::plan::{ClientPlan, TrafficPlan};
@@ -11,7 +13,7 @@ use tokio::task::JoinSet;
 
 use super::Shared;
 use super::draw::Draw;
-use super::watcher::{WatchClient, WatchOptions, login_request, watch};
+use super::watcher::{WatchClient, WatchOptions, watch};
 
 /// Initial and maximum backoff after a request with an unknown outcome.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(200));
@@ -27,15 +29,12 @@ pub struct Client {
     watch_time: Duration,
     watches_max: usize,
     draw: Draw,
-    session: Session,
+    caller: Caller,
     renewals: RenewalStream,
-    /// The client authenticates with its TLS certificate and needs no token.
-    by_certificate: bool,
     /// Whether the client keeps sending every kind of request while its member is unavailable.
     pub(super) is_persistent: bool,
     /// A moving average of the time that requests take.
     latency: Duration,
-    recorder: Recorder,
     shared: Shared,
 }
 
@@ -69,8 +68,10 @@ impl Client {
         shared: Shared,
     ) -> anyhow::Result<Self> {
         let seed = plan.seed.parse()?;
-        let user = plan.user.as_deref().unwrap_or_default();
-        let (session, by_certificate) = Session::of(endpoint, user)?;
+        let user = plan.user.as_deref();
+        let (session, has_certificate) = Session::of(endpoint, user.unwrap_or_default())?;
+        let mut caller = Caller::new(session, recorder, &plan.member, user);
+        caller.is_user_implied = has_certificate;
         let weights = plan
             .own_weights(&traffic.profile)
             .context("a client has no operation to send")?;
@@ -81,29 +82,24 @@ impl Client {
             &shared,
         );
         draw.set_weights(&weights);
-        if !by_certificate {
-            draw.login = plan.user.as_deref().map(login_request);
-        }
+        draw.login = caller.pending_login();
         Ok(Self {
             plan: plan.clone(),
             request_timeout: Duration::from_millis(traffic.request_timeout_ms),
             watch_time: Duration::from_millis(traffic.profile.watch_ms),
             watches_max: traffic.profile.watches_max as usize,
             draw,
-            session,
+            caller,
             renewals: RenewalStream::default(),
-            by_certificate,
             is_persistent: false,
             latency: Duration::ZERO,
-            recorder,
             shared,
         })
     }
 
     /// Runs until traffic stops, then waits for the request in flight.
     pub async fn run(mut self) -> ClientEnd {
-        let _running = self.shared.seen.running_clients.subscribe();
-        let mut restores_seen = 0;
+        let _running = self.shared.running_clients.subscribe();
         let mut watches = JoinSet::new();
         let mut pace = (self.plan.rate > 0).then(|| {
             let mut pace = tokio::time::interval(Duration::from_secs(1) / self.plan.rate);
@@ -120,16 +116,11 @@ impl Client {
                 break;
             }
             while watches.try_join_next().is_some() {}
-            let restores = self
-                .shared
-                .seen
-                .restores
-                .load(std::sync::atomic::Ordering::Relaxed);
-            if std::mem::replace(&mut restores_seen, restores) != restores {
-                self.session.forget_token();
-            }
-            let unknown = !self.by_certificate && !self.session.has_token();
-            if self.plan.user.is_some() && unknown && !self.log_in().await? {
+            let restores = self.shared.restores.load(Ordering::Relaxed);
+            self.caller.note_restores(restores);
+            if let Some(login) = self.caller.pending_login()
+                && self.call(login).await?.response().is_none()
+            {
                 self.pause(&mut backoff).await;
                 continue;
             }
@@ -140,13 +131,13 @@ impl Client {
             };
             if let Request::Watch(request) = request {
                 if watches.len() < self.watches_max {
-                    let parts = (self.recorder.clone(), self.shared.clone());
-                    let (id, member, user) = (
-                        self.plan.id,
-                        self.plan.member.clone(),
-                        self.plan.user.clone(),
-                    );
-                    let session = self.session.clone();
+                    let shared = self.shared.clone();
+                    let who = WatchClient {
+                        client: self.plan.id,
+                        caller: self.caller.clone(),
+                        opened: None,
+                        drains: false,
+                    };
                     let options = WatchOptions {
                         lives: Some(self.watch_time),
                         progress: None,
@@ -155,21 +146,10 @@ impl Client {
                         needs_leader: false,
                     };
                     watches.spawn(async move {
-                        let who = WatchClient {
-                            client: id,
-                            member: &member,
-                            user: user.as_deref(),
-                            session,
-                            opened: None,
-                            drains: false,
-                        };
-                        watch(parts, who, vec![request], options).await.map(|_| ())
+                        watch(shared, who, vec![request], options).await.map(|_| ())
                     });
                 }
                 continue;
-            }
-            if matches!(request, Request::Authenticate { .. }) {
-                self.session.forget_token();
             }
             if let Request::LeaseGrant { id, .. } = &request {
                 self.shared.track_lease(*id);
@@ -204,21 +184,8 @@ impl Client {
         *backoff = (*backoff * 2).min(BACKOFF.1);
     }
 
-    async fn log_in(&mut self) -> Result<bool, RecorderGone> {
-        let Some(login) = self.draw.login.clone() else {
-            return Ok(true);
-        };
-        let outcome = self.call(login).await?;
-        Ok(outcome.response().is_some())
-    }
-
     async fn call(&mut self, request: Request) -> Result<Outcome, RecorderGone> {
-        let user = if self.by_certificate || self.session.has_token() {
-            self.plan.user.clone()
-        } else {
-            None
-        };
-        let (session, mut renewals) = (&mut self.session, std::mem::take(&mut self.renewals));
+        let mut renewals = std::mem::take(&mut self.renewals);
         let limit = match self.draw.patience.take() {
             Some(patience) => self
                 .latency
@@ -228,28 +195,27 @@ impl Client {
             None => self.request_timeout,
         };
         let start = Instant::now();
-        self.shared.seen.cues.note_sent(&request);
-        let outcome = self
-            .recorder
-            .operation(
-                self.plan.id,
-                &self.plan.member,
-                user.as_deref(),
-                request.clone(),
-                async |request| match request {
-                    Request::LeaseKeepAlive { id } => renewals.renew(session, *id, limit).await,
-                    _ => session.call(request, limit).await,
-                },
-            )
-            .await?;
+        self.shared.cues.note_sent(&request);
+        let client = self.plan.id;
+        let outcome = if let Request::LeaseKeepAlive { id } = request {
+            let renew =
+                async |session: &mut Session, _: &Request| renewals.renew(session, id, limit).await;
+            self.caller
+                .call_with(RecordAs::Client(client), request.clone(), renew)
+                .await?
+        } else {
+            self.caller
+                .call(client, &request, limit, Retry::Never)
+                .await?
+        };
         if self.draw.renews_next() {
             self.renewals = renewals;
         }
         self.shared.counters.count(outcome.response().is_some());
         if let Some(response) = outcome.response() {
             self.latency = (3 * self.latency + start.elapsed()) / 4;
-            self.shared.seen.writes.add(&request, response);
-            self.shared.seen.cues.note_done(&request, response);
+            self.shared.writes.add(&request, response);
+            self.shared.cues.note_done(&request, response);
         }
         if let Some(header) = outcome.response().and_then(|response| response.header()) {
             self.shared.seen.saw(header.revision);
@@ -264,12 +230,6 @@ impl Client {
         }
         self.shared.count(&request, &outcome);
         self.draw.learn(&request, &outcome);
-        if let Outcome::Error { code, message, .. } = &outcome
-            && (api::errors::is_invalid_auth_token(*code, message)
-                || api::errors::is_auth_old_revision(*code, message))
-        {
-            self.session.forget_token();
-        }
         Ok(outcome)
     }
 }

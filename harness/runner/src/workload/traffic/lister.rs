@@ -25,7 +25,7 @@ pub(super) async fn list_preload(
         let Some(sending) = shared.admit().await else {
             break;
         };
-        let serving = admin.cluster().serving().await;
+        let serving = admin.cluster().roster().serving().await;
         if page == 0 || revision == 0 || !serving.contains(&member) {
             let next = serving.get(turn % serving.len().max(1));
             (member, revision) = (next.cloned().unwrap_or_default(), 0);

@@ -25,6 +25,8 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use checker::history::{Outcome, Request};
+use scenarios::plan::Plan;
+use scenarios::stores::{Feature, lacks};
 use tokio::sync::{OwnedRwLockReadGuard, watch};
 
 pub(crate) use self::budget_pace::BudgetPace;
@@ -34,6 +36,7 @@ pub(crate) use self::draw::sorted_reads;
 pub use self::gate::Gate;
 pub(crate) use self::pool::ClientPool;
 pub use self::watchers::Watcher;
+use crate::workload::admin::Admin;
 
 /// Counters shared by the clients, for the progress line.
 #[derive(Debug, Default)]
@@ -49,39 +52,17 @@ impl Counters {
     }
 }
 
-/// The newest revision, compaction revision and writes that any client has seen.
+/// The newest revision and compaction revision that any client has seen.
 #[derive(Debug, Default)]
-pub struct Seen {
+pub(crate) struct Seen {
     revision: AtomicI64,
     compacted: AtomicI64,
     /// The last revision of a large preload, or 0. Watchers start after it, since they would record all its values.
     preloaded: i64,
-    /// Whether any watch has received a progress notification.
-    has_progress: AtomicBool,
-    /// Those of clients and of steps.
-    writes: Arc<recent_writes::RecentWrites>,
-    cues: Arc<cues::Cues>,
-    /// Each client holds a receiver until it has its last response.
-    running_clients: watch::Sender<()>,
-    lists: Arc<lists::Generations>,
-    /// How often members were restored. Each time, clients log in again.
-    restores: Arc<std::sync::atomic::AtomicU64>,
 }
 
 impl Seen {
-    pub(crate) fn with_restores(self, restores: Arc<std::sync::atomic::AtomicU64>) -> Self {
-        Self { restores, ..self }
-    }
-
-    pub(crate) fn with_writes(self, writes: Arc<recent_writes::RecentWrites>) -> Self {
-        Self { writes, ..self }
-    }
-
-    pub(crate) fn with_cues(self, cues: Arc<cues::Cues>) -> Self {
-        Self { cues, ..self }
-    }
-
-    pub(crate) fn after_preload(revision: i64) -> Self {
+    fn after_preload(revision: i64) -> Self {
         Self {
             revision: revision.into(),
             preloaded: revision,
@@ -114,7 +95,17 @@ pub struct Shared {
     pub leases: Arc<Mutex<Vec<i64>>>,
     pub revoked: watch::Sender<i64>,
     /// The revisions that clients have seen, from which watchers choose their start revisions.
-    pub seen: Arc<Seen>,
+    pub(crate) seen: Arc<Seen>,
+    /// Whether any watch has received a progress notification.
+    has_progress: Arc<AtomicBool>,
+    /// The writes of clients and of steps.
+    writes: Arc<recent_writes::RecentWrites>,
+    cues: Arc<cues::Cues>,
+    /// Each client holds a receiver until it has its last response.
+    running_clients: watch::Sender<()>,
+    lists: Arc<lists::Generations>,
+    /// How often members were restored. Each time, clients log in again.
+    restores: Arc<AtomicU64>,
     /// Whether the store is believed to support KV.RangeStream. If so, the Kubernetes workload lists with it.
     pub streams: Arc<AtomicBool>,
     /// Whether the store is known to confirm a stream's watches in the order of the requests, as etcd does.
@@ -124,6 +115,32 @@ pub struct Shared {
 }
 
 impl Shared {
+    pub(crate) fn new(
+        plan: &Plan,
+        admin: &Admin,
+        stop: watch::Receiver<bool>,
+        gate: Gate,
+        counters: Arc<Counters>,
+    ) -> Self {
+        Self {
+            stop,
+            gate,
+            counters,
+            leases: Arc::default(),
+            revoked: watch::Sender::default(),
+            seen: Arc::new(Seen::after_preload(admin.preloaded().revision)),
+            has_progress: Arc::default(),
+            writes: admin.recent_writes(),
+            cues: admin.cues(),
+            running_clients: watch::Sender::default(),
+            lists: Arc::default(),
+            restores: admin.cluster().storage().restores().clone(),
+            streams: Arc::new((!lacks(plan, Feature::RangeStream)).into()),
+            confirms_in_order: plan.store.is_started_directly(),
+            has_serializable: !lacks(plan, Feature::Serializable),
+        }
+    }
+
     #[cfg(test)]
     fn for_test() -> Self {
         Self {
@@ -135,6 +152,12 @@ impl Shared {
             leases: Arc::default(),
             revoked: watch::Sender::default(),
             seen: Arc::default(),
+            has_progress: Arc::default(),
+            writes: Arc::default(),
+            cues: Arc::default(),
+            running_clients: watch::Sender::default(),
+            lists: Arc::default(),
+            restores: Arc::default(),
             streams: Arc::default(),
         }
     }
@@ -171,7 +194,7 @@ impl Shared {
         *self.stop.borrow()
     }
 
-    pub async fn wait_stopped(&self) {
+    pub(crate) async fn wait_stopped(&self) {
         let mut stop = self.stop.clone();
         let _ = stop.wait_for(|stopped| *stopped).await;
     }

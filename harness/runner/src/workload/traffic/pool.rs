@@ -111,12 +111,12 @@ where
     F: Future<Output = anyhow::Result<()>>,
 {
     let cluster = admin.cluster();
-    let mut present = cluster.present();
+    let mut present = cluster.roster().present();
     tokio::select! {
         found = present.wait_for(|names| names.contains(&member)) => { found?; }
         () = shared.wait_stopped() => return Ok(()),
     }
-    let endpoint = cluster.next_client_endpoint(&member).await?;
+    let endpoint = cluster.roster().next_client_endpoint(&member).await?;
     let (stop, stopped) = watch::channel(false);
     let own = Shared {
         stop: stopped,

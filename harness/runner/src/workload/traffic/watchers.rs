@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use checker::history::{Bytes, Outcome, RangeRequest, Request, Response, WatchRequest};
+use client::caller::{Caller, Retry};
 use client::recorder::{Recorder, RecorderGone};
 use client::rpc::{Endpoint, Session};
 use futures_util::future::try_join_all;
@@ -18,7 +19,7 @@ use rand_chacha::ChaCha20Rng;
 use scenarios::plan::{Profile, TrafficPlan, WatchOf, WatchStart, WatcherPlan};
 
 use super::kubernetes::TURNS;
-use super::watcher::{WatchClient, WatchOptions, login_request, rejects_token, watch};
+use super::watcher::{WatchClient, WatchOptions, watch};
 use super::{ClientEnd, Shared};
 
 /// Delay after a watch that failed or that the store closed.
@@ -46,37 +47,18 @@ pub struct Watcher {
 #[derive(Clone)]
 struct UnaryClient {
     id: u32,
-    member: String,
-    user: Option<String>,
-    /// The client authenticates with its TLS certificate and needs no token.
-    by_certificate: bool,
-    /// The number of restores before the last login.
-    restores_seen: u64,
     limit: Duration,
-    session: Session,
-    recorder: Recorder,
+    caller: Caller,
     shared: Shared,
 }
 
 impl UnaryClient {
-    /// The user that the member sees in the next request.
-    fn identity(&self) -> Option<&str> {
-        if self.by_certificate || self.session.has_token() {
-            self.user.as_deref()
-        } else {
-            None
-        }
-    }
-
     /// Logs in if the client lacks a token. Returns whether it can send requests, as it also can while auth is off.
     async fn ensure_login(&mut self) -> Result<bool, RecorderGone> {
-        let restores = self.shared.seen.restores.load(Ordering::Relaxed);
-        if std::mem::replace(&mut self.restores_seen, restores) != restores {
-            self.session.forget_token();
-        }
-        let login = match &self.user {
-            Some(user) if self.identity().is_none() => login_request(user),
-            _ => return Ok(true),
+        let restores = self.shared.restores.load(Ordering::Relaxed);
+        self.caller.note_restores(restores);
+        let Some(login) = self.caller.pending_login() else {
+            return Ok(true);
         };
         Ok(match self.send(login).await? {
             Some(Outcome::Ok { .. }) => true,
@@ -99,27 +81,16 @@ impl UnaryClient {
 
     /// Sends and records a request, unless traffic ends first.
     async fn send(&mut self, request: Request) -> Result<Option<Outcome>, RecorderGone> {
-        let user = self.identity().map(String::from);
         let Some(sending) = self.shared.admit().await else {
             return Ok(None);
         };
-        let (session, limit) = (&mut self.session, self.limit);
-        let call = async |r: &Request| session.call(r, limit).await;
-        let recorder = &self.recorder;
-        let asked = recorder.operation(
-            self.id,
-            &self.member,
-            user.as_deref(),
-            request.clone(),
-            call,
-        );
-        let outcome = asked.await?;
+        let outcome = self
+            .caller
+            .call(self.id, &request, self.limit, Retry::Never)
+            .await?;
         self.shared.count(&request, &outcome);
         drop(sending);
         self.shared.counters.count(outcome.response().is_some());
-        if rejects_token(&outcome) {
-            self.session.forget_token();
-        }
         Ok(Some(outcome))
     }
 
@@ -143,10 +114,12 @@ impl Watcher {
         recorder: Recorder,
         shared: Shared,
     ) -> anyhow::Result<Self> {
-        let (session, by_certificate) = match plan.slow_ms {
+        let (session, has_certificate) = match plan.slow_ms {
             0 => Session::of(endpoint, plan.user.as_deref().unwrap_or_default())?,
             _ => (Session::with_small_window(endpoint)?, false),
         };
+        let mut caller = Caller::new(session, recorder, &plan.member, plan.user.as_deref());
+        caller.is_user_implied = has_certificate;
         let neighbours = traffic
             .watchers
             .iter()
@@ -159,13 +132,8 @@ impl Watcher {
             rng: ChaCha20Rng::seed_from_u64(plan.seed.parse()?),
             client: UnaryClient {
                 id: plan.id,
-                member: plan.member.clone(),
-                user: plan.user.clone(),
-                by_certificate,
-                restores_seen: 0,
                 limit: Duration::from_millis(traffic.request_timeout_ms),
-                session,
-                recorder,
+                caller,
                 shared,
             },
             next: None,
@@ -249,17 +217,14 @@ impl Watcher {
             };
             let who = WatchClient {
                 client: self.plan.id,
-                member: &self.plan.member,
-                user: self.client.identity(),
-                session: self.client.session.clone(),
+                caller: self.client.caller.clone(),
                 opened: Some(&self.opened),
                 drains: true,
             };
-            let parts = (self.client.recorder.clone(), self.client.shared.clone());
             let began = tokio::time::Instant::now();
-            let ended = watch(parts, who, together, options).await?;
+            let ended = watch(self.client.shared.clone(), who, together, options).await?;
             if ended.needs_login {
-                self.client.session.forget_token();
+                self.client.caller.session.forget_token();
             }
             self.next = (is_cache && ended.next > 0).then_some(WatchRequest {
                 start_revision: ended.next,

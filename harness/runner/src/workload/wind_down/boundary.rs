@@ -46,7 +46,7 @@ pub(crate) async fn read_boundary(
 async fn read_start_state(admin: &Admin, plan: &Plan, healed: bool) -> anyhow::Result<Option<i64>> {
     let start = Instant::now();
     loop {
-        for member in admin.cluster().serving().await {
+        for member in admin.cluster().roster().serving().await {
             let read = content::read_at(admin, plan, Purpose::Boundary, &member, false, 0);
             if let Some(revision) = read.await? {
                 if !lacks(plan, Feature::Lease) && !lacks(plan, Feature::LeaseList) {
@@ -59,7 +59,7 @@ async fn read_start_state(admin: &Admin, plan: &Plan, healed: bool) -> anyhow::R
                 return Ok(None);
             }
         }
-        let can_retry = !admin.has_failed_liveness() && admin.cluster().has_quorum().await;
+        let can_retry = !admin.has_failed_liveness() && admin.cluster().roster().has_quorum().await;
         if !healed || !can_retry || start.elapsed() > CHANGE_LIMIT {
             return Ok(None);
         }
@@ -76,20 +76,20 @@ async fn compare_members(
 ) -> anyhow::Result<()> {
     let cluster = admin.cluster();
     let (members, attempts) = if healed {
-        (cluster.names().await, READ_ATTEMPTS)
+        (cluster.roster().names().await, READ_ATTEMPTS)
     } else {
-        (cluster.serving().await, 1)
+        (cluster.roster().serving().await, 1)
     };
-    let voters = cluster.voters().await;
+    let voters = cluster.roster().voters().await;
     let mut readable = Vec::new();
     for member in members {
-        if admin.is_stuck(&member) || !cluster.is_running(&member).await {
+        if admin.is_stuck(&member) || !cluster.roster().is_running(&member).await {
             continue;
         }
         // A learner serves only serializable reads, which do not wait for the revision.
         let is_learner = !voters.contains(&member);
         if is_learner {
-            let limit = REST_LIMIT + cluster.time_allowance();
+            let limit = REST_LIMIT + cluster.storage().time_allowance();
             let caught_up = admin.wait_caught_up(Purpose::Watchdog, &member, limit);
             caught_up.await?;
         }
@@ -103,7 +103,7 @@ async fn compare_members(
         }
     }
     readable.retain(|member| voters.contains(member));
-    if !cluster.is_shared() && !lacks(plan, Feature::HashKv) {
+    if !cluster.host().is_shared() && !lacks(plan, Feature::HashKv) {
         read_hashes(admin, &[(revision, readable.clone())].into()).await?;
     }
     if healed && !lacks(plan, Feature::Membership) {

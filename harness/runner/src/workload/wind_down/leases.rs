@@ -35,7 +35,7 @@ pub(super) async fn wait_for_expiry(
     if leases.is_empty() || ttl > if is_tested { TESTED_TTL_MAX } else { TTL_MAX } {
         return Ok(true);
     }
-    let Some(member) = admin.cluster().serving().await.into_iter().next() else {
+    let Some(member) = admin.cluster().roster().serving().await.into_iter().next() else {
         return Ok(true);
     };
     // etcd raises a TTL to 1.5 election timeouts. A new leader adds another, and lets 750 leases expire per second.

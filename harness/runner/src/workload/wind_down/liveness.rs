@@ -35,14 +35,15 @@ struct Probe {
 /// [`LIVENESS_LIMIT`]. Later requests to voters that fail get short timeouts.
 pub async fn ask_liveness(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
     let start = Instant::now();
-    let waits = admin.cluster().waits().await;
+    let waits = admin.cluster().host().waits().await;
     Box::pin(ensure_added_members_serve(admin, plan)).await?;
     let failed = probe_voters(admin, plan, start).await?;
-    let members = admin.cluster().names().await;
+    let members = admin.cluster().roster().names().await;
     // Without Status, the probes above are the evidence that a member has caught up.
-    let can_wait = admin.cluster().has_quorum().await && admin.cluster().permits_status();
+    let can_wait =
+        admin.cluster().roster().has_quorum().await && admin.cluster().host().permits_status();
     let catch_up = members.iter().map(async |member| {
-        let limit = if can_wait && admin.cluster().is_running(member).await {
+        let limit = if can_wait && admin.cluster().roster().is_running(member).await {
             time_limit(admin).saturating_sub(start.elapsed())
         } else {
             Duration::ZERO
@@ -60,9 +61,9 @@ pub async fn ask_liveness(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
     // Starvation is only meaningful over a long interval, since any member waits briefly.
     if start.elapsed() > time_limit(admin) / 2 {
         if start.elapsed() > time_limit(admin) {
-            admin.cluster().record_exhaustion().await?;
+            admin.cluster().host().record_exhaustion().await?;
             for member in hung_members(&failed, &members, &caught_up) {
-                admin.cluster().mark_hung(member).await;
+                admin.cluster().host().mark_hung(member).await;
             }
         }
         let (at, members) = (admin.recorder().clock().now(), waits.starved());
@@ -76,7 +77,7 @@ pub async fn ask_liveness(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
 }
 
 fn time_limit(admin: &Admin) -> Duration {
-    LIVENESS_LIMIT + admin.cluster().time_allowance()
+    LIVENESS_LIMIT + admin.cluster().storage().time_allowance()
 }
 
 /// The voters that did not serve, unless an alarm explains it. If all served, the members that did not catch up:
@@ -98,7 +99,7 @@ fn hung_members<'a>(
 /// Probes all voters at once until each has served or time is up. Returns the last probes of the running voters that
 /// never served.
 async fn probe_voters(admin: &Admin, plan: &Plan, start: Instant) -> anyhow::Result<Vec<Probe>> {
-    let mut voters = admin.cluster().voters().await;
+    let mut voters = admin.cluster().roster().voters().await;
     let mut room_made: Option<Instant> = None;
     let mut failed = Vec::new();
     for round in 0.. {
@@ -113,7 +114,7 @@ async fn probe_voters(admin: &Admin, plan: &Plan, start: Instant) -> anyhow::Res
                 admin.take_back_alarms().await?;
             }
             // Making room would discard other clients' history, and clear alarms that are not the run's.
-            if is_full && room_made.is_none() && !admin.cluster().is_shared() {
+            if is_full && room_made.is_none() && !admin.cluster().host().is_shared() {
                 make_room(admin, &probe.voter).await?;
                 room_made = Some(Instant::now());
             }
@@ -121,12 +122,15 @@ async fn probe_voters(admin: &Admin, plan: &Plan, start: Instant) -> anyhow::Res
                 && room_made.is_some_and(|made| made.elapsed() > FULL_LIMIT)
                 && is_over_quota(admin, plan, &probe.voter).await?;
             // A member that crashed is not restarted, so there is no point in waiting for it.
-            if !probe.is_served && !stays_full && admin.cluster().is_running(&probe.voter).await {
+            if !probe.is_served
+                && !stays_full
+                && admin.cluster().roster().is_running(&probe.voter).await
+            {
                 failed.push(probe);
             }
         }
         let is_over = failed.is_empty() || start.elapsed() > time_limit(admin);
-        if is_over || !admin.cluster().has_quorum().await {
+        if is_over || !admin.cluster().roster().has_quorum().await {
             break;
         }
         voters = failed.iter().map(|probe| probe.voter.clone()).collect();

@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 
 use api::errors::{is_auth_failed, is_invalid_auth_token, is_permission_denied, is_user_empty};
 use checker::history::{
-    AccountsRequest, AuthRequest, Bytes, ClusterRequest, Compare, CompareResult, CompareTarget,
-    MaintenanceRequest, ObservationRecord, Outcome, Phase, Purpose, PutRequest, RangeRequest,
-    Request, Response, Service, StatusResponse, TxnOp, TxnRequest,
+    AuthRequest, Bytes, ClusterRequest, Compare, CompareResult, CompareTarget, MaintenanceRequest,
+    ObservationRecord, Outcome, Phase, Purpose, PutRequest, RangeRequest, Request, Response,
+    Service, StatusResponse, TxnOp, TxnRequest,
 };
 use futures_util::future::try_join_all;
 use scenarios::plan::{Action, Plan, Step, StoreKind, UserPlan};
@@ -24,10 +24,11 @@ pub use self::liveness::ask_liveness;
 pub(crate) use self::repair::ALTERED_LIMIT;
 use crate::workload::admin::Admin;
 use crate::workload::content::reads_around_preload;
+use crate::workload::member_state::Part;
 use crate::workload::setup::{account, content_reads};
 
 /// Time after healing within which every voter must serve and every member must catch up, unless the data is large.
-pub const LIVENESS_LIMIT: Duration = Duration::from_secs(30);
+pub(crate) const LIVENESS_LIMIT: Duration = Duration::from_secs(30);
 
 /// How long healing looks after a member whose addition was interrupted.
 const JOIN_LIMIT: Duration = Duration::from_secs(20);
@@ -61,14 +62,14 @@ const REVOKED_AT_ONCE: usize = 256;
 /// be started is recorded as a note. Fails if the recorder has stopped.
 pub async fn heal(admin: &Admin) -> anyhow::Result<()> {
     let cluster = admin.cluster();
-    cluster.heal_clocks().await?;
-    cluster.heal_disks().await?;
-    let (paused, _) = cluster.broken().await;
+    cluster.instruments().heal_clocks().await?;
+    cluster.storage().heal_disks().await?;
+    let (paused, _) = cluster.host().broken().await;
     for member in paused {
-        cluster.resume(&member).await?;
+        cluster.host().resume(&member).await?;
     }
-    cluster.heal_all_links().await?;
-    let (_, down) = cluster.broken().await;
+    cluster.network().heal_all_links().await?;
+    let (_, down) = cluster.host().broken().await;
     for member in down {
         if let Err(error) = cluster.ensure_started(&member, None).await {
             admin
@@ -77,7 +78,7 @@ pub async fn heal(admin: &Admin) -> anyhow::Result<()> {
                 .await?;
         }
     }
-    for member in cluster.joining().await {
+    for member in cluster.roster().joining().await {
         // This retries a failed join. The liveness probes judge a member that still does not serve.
         let _ = Box::pin(admin.wait_ready(&member, JOIN_LIMIT)).await;
     }
@@ -87,14 +88,14 @@ pub async fn heal(admin: &Admin) -> anyhow::Result<()> {
 
 /// On every voter, authenticates as each user, tries a permitted and a forbidden request, and lists all users and
 /// roles. Does nothing if auth is disabled.
-pub async fn ask_auth(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
+pub(crate) async fn ask_auth(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
     let Some(auth) = plan.auth.as_ref().filter(|_| admin.auth_is_on()) else {
         return Ok(());
     };
-    let mut voters = admin.cluster().voters().await;
+    let mut voters = admin.cluster().roster().voters().await;
     voters.retain(|voter| !admin.is_stuck(voter));
     // A restore discards the accounts that were created after its backup.
-    let is_restored = admin.cluster().restored().await.1;
+    let is_restored = admin.cluster().storage().restored().await.1;
     let backup = plan
         .steps
         .iter()
@@ -186,21 +187,12 @@ fn lock(name: &str, lease: i64, by: Service) -> Request {
 
 /// Lists all users with their roles, and all roles with their permissions, on one voter.
 async fn list_accounts(admin: &Admin, voter: &str) -> anyhow::Result<()> {
-    let list = async |question| {
-        let question = Request::Accounts(question);
-        let outcome = admin.ask(Purpose::Accounts, 0, voter, question).await?;
-        anyhow::Ok(match outcome {
-            Outcome::Ok {
-                response: Response::Accounts { listed, .. },
-            } => listed,
-            _ => Vec::new(),
-        })
-    };
-    for user in list(AccountsRequest::Users).await? {
-        list(AccountsRequest::User { user }).await?;
-    }
-    for role in list(AccountsRequest::Roles).await? {
-        list(AccountsRequest::Role { role }).await?;
+    let ask = |request| admin.ask(Purpose::Accounts, 0, voter, request);
+    for list in [Part::Users, Part::Roles] {
+        let listed = ask(list.request()).await?;
+        for account in list.details(listed.response()) {
+            ask(account.request()).await?;
+        }
     }
     Ok(())
 }
@@ -254,9 +246,13 @@ async fn permitted_prefixes(admin: &Admin, user: &UserPlan) -> Vec<String> {
 /// Lets the store settle and reads every member's state. Lets short leases expire, disables auth, revokes the rest, makes a
 /// final put, waits for two equal rounds of Status, and then reads hashes and contents. A step that fails is recorded
 /// as a note, and the checks that need it are inconclusive. Fails if the recorder has stopped.
-pub async fn read_final_state(admin: &Admin, plan: &Plan, leases: &[i64]) -> anyhow::Result<()> {
+pub(crate) async fn read_final_state(
+    admin: &Admin,
+    plan: &Plan,
+    leases: &[i64],
+) -> anyhow::Result<()> {
     // Without a quorum, retrying is pointless.
-    let limit = if admin.cluster().has_quorum().await {
+    let limit = if admin.cluster().roster().has_quorum().await {
         retry_limit(admin, CHANGE_LIMIT)
     } else {
         Duration::ZERO
@@ -281,9 +277,9 @@ pub async fn read_final_state(admin: &Admin, plan: &Plan, leases: &[i64]) -> any
         revoke(admin, leases).await?;
     }
     put_last(admin, "last", limit).await?;
-    let members = admin.cluster().names().await;
+    let members = admin.cluster().roster().names().await;
     // A cluster with other writers never settles.
-    let statuses = if admin.cluster().is_shared() {
+    let statuses = if admin.cluster().host().is_shared() {
         Vec::new()
     } else {
         wait_at_rest(admin, &members).await?
@@ -292,7 +288,7 @@ pub async fn read_final_state(admin: &Admin, plan: &Plan, leases: &[i64]) -> any
     if !lacks(plan, Feature::HashKv) {
         read_hashes(admin, &by_revision).await?;
     }
-    let voters = admin.cluster().voters().await;
+    let voters = admin.cluster().roster().voters().await;
     // A lease without keys shows in neither the hash nor the content.
     if plan.store.kind != StoreKind::Command && !statuses.is_empty() && voters.len() > 1 {
         for voter in voters.iter().filter(|voter| !admin.is_stuck(voter)) {
@@ -302,7 +298,7 @@ pub async fn read_final_state(admin: &Admin, plan: &Plan, leases: &[i64]) -> any
         }
     }
     if !lacks(plan, Feature::Membership) {
-        for voter in admin.cluster().voters().await {
+        for voter in admin.cluster().roster().voters().await {
             let list = Request::Cluster(ClusterRequest::List { linearizable: true });
             admin.ask(Purpose::MemberLists, 0, &voter, list).await?;
         }
@@ -367,7 +363,7 @@ fn retry_limit(admin: &Admin, usual: Duration) -> Duration {
     if admin.has_failed_liveness() {
         FAILED_LIMIT
     } else {
-        usual + admin.cluster().time_allowance()
+        usual + admin.cluster().storage().time_allowance()
     }
 }
 
@@ -421,7 +417,7 @@ async fn read_hashes(
             break;
         }
         if round + 1 < HASH_ROUNDS {
-            tokio::time::sleep(HASH_PAUSE + admin.cluster().time_allowance() / 4).await;
+            tokio::time::sleep(HASH_PAUSE + admin.cluster().storage().time_allowance() / 4).await;
         }
     }
     Ok(())
@@ -429,7 +425,7 @@ async fn read_hashes(
 
 /// Revokes the traffic's leases, so that none expires between the reads of two members.
 async fn revoke(admin: &Admin, leases: &[i64]) -> anyhow::Result<()> {
-    let serving = admin.cluster().serving().await;
+    let serving = admin.cluster().roster().serving().await;
     let Some(member) = serving.iter().find(|member| !admin.is_stuck(member)) else {
         return Ok(());
     };
@@ -444,7 +440,7 @@ async fn revoke(admin: &Admin, leases: &[i64]) -> anyhow::Result<()> {
         }
         anyhow::Ok(())
     };
-    if !admin.cluster().has_quorum().await {
+    if !admin.cluster().roster().has_quorum().await {
         let note = "leases were not revoked: a majority of the voters is down";
         return Ok(admin.recorder().note(note).await?);
     }
@@ -493,7 +489,7 @@ async fn wait_at_rest(
             let status = admin
                 .status(Purpose::ConvergenceStatus, round, member)
                 .await?;
-            all &= status.is_some() || !admin.cluster().is_running(member).await;
+            all &= status.is_some() || !admin.cluster().roster().is_running(member).await;
             now.push(status);
         }
         let figures = |statuses: &[Option<StatusResponse>]| {

@@ -16,8 +16,8 @@ pub(crate) const ALTERED_LIMIT: Duration = Duration::from_secs(8);
 /// Removes those members from the cluster. If the others are not a majority, restarts them on their original files instead.
 pub(super) async fn repair(admin: &Admin) -> anyhow::Result<()> {
     let cluster = admin.cluster();
-    let altered = cluster.altered().await;
-    let (restored, has_replaced_cluster) = cluster.restored().await;
+    let altered = cluster.storage().altered().await;
+    let (restored, has_replaced_cluster) = cluster.storage().restored().await;
     let serves = join_all(altered.iter().map(|member| serves(admin, member))).await;
     let mut broken = Vec::from_iter(
         altered
@@ -28,18 +28,18 @@ pub(super) async fn repair(admin: &Admin) -> anyhow::Result<()> {
     if has_replaced_cluster {
         // Its members may have new IDs. If it does not serve, the liveness probes report that.
         let _ = admin.learn_members(CHANGE_LIMIT).await;
-    } else if !cluster.keeps_cluster_id().await {
+    } else if !cluster.storage().keeps_cluster_id().await {
         // A restored minority with another cluster ID cannot serve.
         broken.retain(|member| !restored.contains(member));
         broken.extend(restored);
     }
     for member in &broken {
-        if cluster.is_running(member).await {
+        if cluster.roster().is_running(member).await {
             // It may exit by itself meanwhile.
             let _ = cluster.kill(member).await;
         }
     }
-    let voters = cluster.voters().await;
+    let voters = cluster.roster().voters().await;
     let has_quorum = 2 * voters
         .iter()
         .filter(|voter| !broken.contains(voter))
@@ -72,7 +72,7 @@ async fn serves(admin: &Admin, member: &str) -> bool {
 
 async fn remove(admin: &Admin, member: &str) -> anyhow::Result<&'static str> {
     let request = Request::Cluster(ClusterRequest::Remove {
-        id: admin.cluster().id(member).await,
+        id: admin.cluster().roster().id(member).await,
     });
     admin
         .insist_or_find_done(
@@ -88,7 +88,7 @@ async fn remove(admin: &Admin, member: &str) -> anyhow::Result<&'static str> {
 }
 
 async fn restart_on_original(admin: &Admin, member: &str) -> anyhow::Result<&'static str> {
-    admin.cluster().undo_alterations(member).await?;
+    admin.cluster().storage().undo_alterations(member).await?;
     admin.cluster().restart(member, None).await?;
     Ok("was restarted on its original files")
 }

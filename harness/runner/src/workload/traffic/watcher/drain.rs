@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use api::pb::etcdserverpb as pb;
 use checker::history::{Bytes, Outcome, RangeRequest, Request, Response};
-use client::recorder::{Recorder, RecorderGone};
-use client::rpc::Session;
+use client::caller::{Caller, Retry};
+use client::recorder::RecorderGone;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{StreamWatch, WatchClient, Watches, login_request, rejects_token};
-use crate::workload::traffic::Seen;
+use super::{StreamWatch, WatchClient, Watches};
+use crate::workload::traffic::Shared;
 
 /// How long to wait on a silent watch stream: the 5 s after which the checker reports a missing event, plus a partial
 /// second at each end.
@@ -37,18 +37,18 @@ const PROBE_KEY: &str = "gauntlet/watch-probe";
 impl StreamWatch {
     /// Whether to keep waiting for a progress notification: this watch has delivered events, and no watch in the run
     /// has had such a notification.
-    fn awaits_progress(&self, seen: &Seen) -> bool {
-        self.messages > 1 && !seen.has_progress.load(Ordering::Relaxed)
+    fn awaits_progress(&self, shared: &Shared) -> bool {
+        self.messages > 1 && !shared.has_progress.load(Ordering::Relaxed)
     }
 
     /// Whether an event after revision `after` and up to revision `reached` is outstanding.
-    fn is_behind(&self, seen: &Seen, after: i64, reached: i64) -> bool {
+    fn is_behind(&self, shared: &Shared, after: i64, reached: i64) -> bool {
         let start = match self.request.start_revision {
             ..=0 => self.created_at + 1,
             start => start,
         };
         let outstanding = start.max(self.next).max(after + 1)..=reached;
-        self.watch_id.is_some() && seen.writes.has_event_for(&self.request, outstanding)
+        self.watch_id.is_some() && shared.writes.has_event_for(&self.request, outstanding)
     }
 }
 
@@ -59,21 +59,21 @@ pub(super) async fn drain(
     who: &WatchClient<'_>,
     requests_progress: bool,
 ) -> Result<Option<Outcome>, RecorderGone> {
-    let (seen, recorder) = (watches.shared.seen.clone(), watches.recorder.clone());
-    let _ = timeout(LAST_WRITES_LIMIT, seen.running_clients.closed()).await;
+    let shared = watches.shared.clone();
+    let _ = timeout(LAST_WRITES_LIMIT, shared.running_clients.closed()).await;
     // A watch that lacks compacted events is due to be canceled. If it stays silent, it may also lack later events.
     let is_behind = |watches: &mut Watches, reached| {
         watches
             .open()
-            .any(|watch| watch.is_behind(&seen, 0, reached))
+            .any(|watch| watch.is_behind(&shared, 0, reached))
     };
     let awaits_progress = |watches: &mut Watches| {
-        requests_progress && watches.open().any(|watch| watch.awaits_progress(&seen))
+        requests_progress && watches.open().any(|watch| watch.awaits_progress(&shared))
     };
-    let mut session = who.session.clone();
+    let mut caller = who.caller.clone();
     // A user may be permitted to read only the watched keys.
     let key = match watches.open().next() {
-        Some(watch) if who.user.is_some() => watch.request.key.clone(),
+        Some(watch) if caller.identity().is_some() => watch.request.key.clone(),
         _ => PROBE_KEY.into(),
     };
     let began = Instant::now();
@@ -87,7 +87,7 @@ pub(super) async fn drain(
             return Ok(Some(error));
         }
         let mut pause = std::pin::pin!(sleep(PROBE_INTERVAL));
-        let mut probe = std::pin::pin!(probe(&recorder, who, &mut session, &key));
+        let mut probe = std::pin::pin!(probe(&mut caller, who.client, &key));
         let mut is_probing = false;
         // A read that has begun is always completed, so that its outcome is recorded.
         let probed = loop {
@@ -116,11 +116,11 @@ pub(super) async fn drain(
             None => break,
         }
     }
-    let now = recorder.clock().now();
-    let (_, compacted) = seen.revisions();
+    let now = watches.recorder.clock().now();
+    let (_, compacted) = shared.seen.revisions();
     for watch in watches
         .open()
-        .filter(|watch| watch.is_behind(&seen, compacted, reached))
+        .filter(|watch| watch.is_behind(&shared, compacted, reached))
     {
         watch.meanwhile.gave_up = now;
     }
@@ -128,46 +128,17 @@ pub(super) async fn drain(
 }
 
 /// Records a linearizable read, and returns the member's revision if it succeeded.
-async fn probe(
-    recorder: &Recorder,
-    who: &WatchClient<'_>,
-    session: &mut Session,
-    key: &Bytes,
-) -> Result<Option<i64>, RecorderGone> {
+async fn probe(caller: &mut Caller, client: u32, key: &Bytes) -> Result<Option<i64>, RecorderGone> {
     let read = Request::Range(RangeRequest {
         key: key.clone(),
         ..RangeRequest::default()
     });
-    let mut outcome = send(recorder, who, session, read.clone()).await?;
     // A watch outlives its token.
-    if let Some(user) = who.user
-        && rejects_token(&outcome)
-    {
-        session.forget_token();
-        send(recorder, who, session, login_request(user)).await?;
-        if session.has_token() {
-            outcome = send(recorder, who, session, read).await?;
-        }
-    }
+    let outcome = caller
+        .call(client, &read, PROBE_LIMIT, Retry::AfterLogin)
+        .await?;
     Ok(outcome
         .response()
         .and_then(Response::header)
         .map(|header| header.revision))
-}
-
-async fn send(
-    recorder: &Recorder,
-    who: &WatchClient<'_>,
-    session: &mut Session,
-    request: Request,
-) -> Result<Outcome, RecorderGone> {
-    let user = if matches!(request, Request::Authenticate { .. }) {
-        None
-    } else {
-        who.user
-    };
-    let call = async |request: &Request| session.call(request, PROBE_LIMIT).await;
-    recorder
-        .operation(who.client, who.member, user, request, call)
-        .await
 }

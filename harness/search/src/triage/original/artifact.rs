@@ -1,0 +1,472 @@
+//! Finds the failed runs in the output of one or more jobs, and chooses one.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use checker::history::limits::DIRS_MAX;
+use checker::history::read_text;
+use checker::history::words::{count, printable};
+use checker::known::Failure;
+use checker::verdict::{Exit, Verdict};
+use reports::quoted;
+use reports::suite::comparison::{Comparison, Difference};
+use reports::suite::{self, Suite};
+use runner::campaign::odds::HitCount;
+use runner::judging;
+use runner::run::{Outcome, run_dir};
+use runner::system::output::if_readable;
+use runner::system::usage::usage;
+use scenarios::combination::Combination;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use walkdir::WalkDir;
+
+use super::{Selector, is_run};
+use crate::triage::rerun::{is_failure, verdict_with_guarantees};
+
+pub(super) const RESULTS: &str = "results.json";
+/// The maximum number of other runs that a message lists.
+const LISTED_MAX: usize = 8;
+
+/// Why a run might be chosen, from the strongest reason to the weakest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Priority {
+    /// A new failure, or a confirmed regression.
+    New,
+    /// A violation of the new build that the comparison did not confirm.
+    Unconfirmed,
+    Known,
+    /// The run is inconclusive, or is not why its job failed. Only `--run` chooses it.
+    OnRequest,
+    /// The run passed, or is of a comparison's base build.
+    Never,
+}
+
+#[derive(Debug)]
+pub(super) struct Candidate {
+    /// The run directory, relative to the artifact.
+    pub(super) dir: PathBuf,
+    /// How often the job saw the failure.
+    pub(super) hits: Option<HitCount>,
+    /// The failures of the base build in the same pair of runs.
+    pub(super) base_failures: Vec<Failure>,
+    pub(super) base_store: Option<String>,
+    /// `None` if the plan or the verdict cannot be read.
+    outcome: Option<Outcome>,
+    priority: Priority,
+}
+
+pub(super) struct Artifact<'a> {
+    pub(super) root: &'a Path,
+    /// The path that the user passed.
+    pub(super) name: &'a str,
+    /// Whether `root` has only some files of an archive.
+    pub(super) is_extracted: bool,
+    runs: BTreeMap<PathBuf, Candidate>,
+    has_comparison: bool,
+    /// The first regression that is not a violation.
+    difference: Option<Difference>,
+}
+
+pub(super) struct Choice<'a> {
+    /// `None` if only a comparison of two builds can show the failure.
+    pub(super) run: Option<&'a Candidate>,
+    /// Lines that explain the choice.
+    pub(super) notes: Vec<String>,
+}
+
+impl Candidate {
+    /// Reads a run's verdict. If the run is in a job's directory, only the job's results can make it the default.
+    fn read(root: &Path, dir: PathBuf, is_in_job: bool) -> anyhow::Result<Self> {
+        let path = root.join(&dir);
+        let stored =
+            if_readable(judging::read_plan(&path))?.zip(if_readable(judging::read_verdict(&path))?);
+        let outcome = stored.map(|(plan, judgement)| Outcome::of_judgement(&plan, &judgement));
+        let priority = match &outcome {
+            // A test is not part of a job, but may share its directory.
+            Some(test) if test.exit() == Exit::CommandFailed && is_in_job => Priority::Known,
+            Some(test) if test.exit() == Exit::CommandFailed => Priority::New,
+            Some(outcome) if outcome.verdict == Some(Verdict::Holds) => Priority::Never,
+            Some(outcome) if is_failure(outcome) && !is_in_job => match outcome.exit() {
+                Exit::Violated | Exit::Liveness => Priority::New,
+                _ => Priority::Known,
+            },
+            _ => Priority::OnRequest,
+        };
+        Ok(Self {
+            dir,
+            hits: None,
+            base_failures: Vec::new(),
+            base_store: None,
+            outcome,
+            priority,
+        })
+    }
+
+    fn is_named(&self, name: &str) -> bool {
+        // A job lists a run on two releases under the name of its cell.
+        let cell = Combination::parse(name).and_then(Result::ok);
+        let mixed = cell.map(|cell| cell.with_upgrade().to_string());
+        let is_named =
+            |run: &Outcome| run.scenario == name || Some(&run.scenario) == mixed.as_ref();
+        self.dir.ends_with(name) || self.outcome.as_ref().is_some_and(is_named)
+    }
+
+    fn describe(&self) -> String {
+        let dir = quoted(&self.dir.to_string_lossy());
+        match &self.outcome {
+            Some(run) => {
+                let bugs: String = run.known.iter().flat_map(|bug| [", ", bug]).collect();
+                format!(
+                    "{dir} on {}: {}{bugs}",
+                    run.store,
+                    verdict_with_guarantees(run)
+                )
+            }
+            None => format!("{dir}: no readable verdict"),
+        }
+    }
+}
+
+impl<'a> Artifact<'a> {
+    pub(super) fn scan(root: &'a Path, name: &'a str, is_extracted: bool) -> anyhow::Result<Self> {
+        let (run_dirs, job_dirs) = find_dirs(root)?;
+        if run_dirs.is_empty() && job_dirs.is_empty() {
+            return Err(usage(format!(
+                "{name} contains no plan.toml: pass a run directory, the --out directory of a job, or an archive of either"
+            )));
+        }
+        let runs = run_dirs.into_iter().map(|dir| {
+            let is_in_job = dir.ancestors().any(|above| job_dirs.contains(above));
+            Ok((dir.clone(), Candidate::read(root, dir, is_in_job)?))
+        });
+        let mut artifact = Self {
+            root,
+            name,
+            is_extracted,
+            runs: runs.collect::<anyhow::Result<_>>()?,
+            has_comparison: false,
+            difference: None,
+        };
+        for job in &job_dirs {
+            match read_results(&root.join(job))? {
+                Some((suite, Some(comparison))) => {
+                    artifact.add_comparison(job, &suite, &comparison)
+                }
+                Some((suite, None)) => artifact.add_suite(job, &suite),
+                None => {}
+            }
+        }
+        Ok(artifact)
+    }
+
+    fn run_mut(&mut self, job: &Path, dir: Option<&str>) -> Option<&mut Candidate> {
+        self.runs.get_mut(&job.join(dir?))
+    }
+
+    fn add_suite(&mut self, job: &Path, suite: &Suite) {
+        use suite::Outcome::{Absent, Known, New, Passed};
+        for cell in &suite.cells {
+            let failed = || cell.runs.iter().filter(|run| run.outcome == New);
+            let judged = cell
+                .runs
+                .iter()
+                .filter(|run| matches!(run.outcome, New | Absent | Known | Passed));
+            let runs = judged.count() as u64;
+            let mut alike = BTreeMap::new();
+            for run in failed() {
+                *alike.entry(run.broken.first()).or_insert(0) += 1;
+            }
+            for run in failed() {
+                let Some(candidate) = self.run_mut(job, run.dir.as_deref()) else {
+                    continue;
+                };
+                let shown = alike[&run.broken.first()];
+                candidate.hits = Some(HitCount { shown, runs });
+                candidate.priority = Priority::New;
+            }
+        }
+        for dir in &suite.find_dirs {
+            if let Some(candidate) = self.run_mut(&job.join(dir), Some("run")) {
+                candidate.priority = Priority::New;
+            }
+        }
+    }
+
+    fn add_comparison(&mut self, job: &Path, suite: &Suite, comparison: &Comparison) {
+        self.has_comparison = true;
+        for difference in &comparison.differences {
+            let base = self.run_mut(job, difference.base_dir.as_deref());
+            let base_failures = base.and_then(|base| {
+                base.priority = Priority::Never;
+                Some(base.outcome.as_ref()?.shown.clone())
+            });
+            let priority = if difference.is_regression() {
+                Priority::New
+            } else {
+                Priority::Unconfirmed
+            };
+            if difference.is_regression() && difference.failed_run().is_none() {
+                self.difference.get_or_insert_with(|| difference.clone());
+            }
+            if let Some(run) = self.run_mut(job, difference.failed_run())
+                && priority < run.priority
+            {
+                run.priority = priority;
+                run.base_store = suite.stores.get(1).map(|store| store.spec.clone());
+                run.base_failures = base_failures.unwrap_or_default();
+                run.hits = Some(HitCount {
+                    shown: difference.pairs_differing.into(),
+                    runs: difference.pairs.into(),
+                });
+            }
+        }
+    }
+
+    /// The runs that can be chosen: by priority, then those on `store`, then the newest.
+    fn ranked(&self, store: Option<&str>) -> Vec<&Candidate> {
+        let mut runs = Vec::from_iter(
+            self.runs
+                .values()
+                .filter(|run| run.priority < Priority::Never),
+        );
+        runs.sort_by_key(|&run| {
+            let own_store = run.outcome.as_ref().map(|outcome| outcome.store.as_str());
+            (
+                run.priority,
+                own_store != store,
+                Reverse(run.dir.file_name()),
+            )
+        });
+        runs
+    }
+
+    pub(super) fn choose(&self, selector: Selector<'_>) -> anyhow::Result<Choice<'_>> {
+        let mut others = self.ranked(selector.store);
+        let position = others.iter().position(|run| match selector.run {
+            Some(name) => run.is_named(name),
+            None => run.priority < Priority::OnRequest,
+        });
+        let run = position.map(|position| others.remove(position));
+        let run = run.or_else(|| self.run_at(selector.run?));
+        let mut notes = Vec::new();
+        if selector.run.is_none() {
+            if run.is_none() && self.is_extracted && self.runs.len() == 1 && !self.has_comparison {
+                // An archive of one run stands for that run, whatever its verdict.
+                return Ok(Choice {
+                    run: self.runs.values().next(),
+                    notes,
+                });
+            }
+            if run.is_none_or(|run| run.priority > Priority::New) {
+                notes.extend(self.difference.iter().flat_map(explain_difference));
+            }
+        }
+        if run.is_none() && notes.is_empty() {
+            return Err(self.no_failed_run(selector, &others));
+        }
+        match run {
+            Some(_) if others.is_empty() => {}
+            Some(run) => {
+                notes.push(format!("Selected {}", quoted(&run.dir.to_string_lossy())));
+                notes.extend(selector.run.is_none().then(|| name_alternatives(&others)));
+            }
+            None => notes.extend(list_alternatives(&others)),
+        }
+        Ok(Choice { run, notes })
+    }
+
+    /// The run with this path, whatever its verdict or build. Every report's command names its own run like that.
+    fn run_at(&self, path: &str) -> Option<&Candidate> {
+        let is_at =
+            |dir: &Path| dir == Path::new(path) || path.contains('/') && dir.ends_with(path);
+        self.runs.values().find(|run| is_at(&run.dir))
+    }
+
+    fn no_failed_run(&self, selector: Selector<'_>, others: &[&Candidate]) -> anyhow::Error {
+        let name = self.name;
+        let known: Vec<_> = others
+            .iter()
+            .filter_map(|run| run.outcome.as_ref())
+            .filter(|outcome| !outcome.known.is_empty())
+            .collect();
+        let problem = match (selector.run, known.first()) {
+            (Some(run), _) => {
+                format!("--run {run}: {name} has no such failed run of the tested build")
+            }
+            (None, Some(first)) => format!(
+                "{name} has no new failure, but {} with known bugs; choose one, for example with --run {}",
+                count(known.len(), "run"),
+                quoted(&first.scenario)
+            ),
+            (None, None) => format!(
+                "{name} has no failed run to reproduce; gauntlet serve {} shows its results",
+                quoted(name)
+            ),
+        };
+        let lines = std::iter::once(problem).chain(list_alternatives(others));
+        usage(Vec::from_iter(lines.map(|line| printable(&line))).join("\n"))
+    }
+}
+
+fn explain_difference(difference: &Difference) -> [String; 5] {
+    [
+        "The job failed for a difference between two builds, which a run of one build cannot show:".into(),
+        format!("  {}", difference.summary),
+        format!("  New: {}. Base: {}.", difference.new, difference.base),
+        "The artifact suggests this command to compare them again. Check its stores and paths first:".into(),
+        format!("  {}", difference.command),
+    ]
+}
+
+/// One line with the scenarios of the runs that were not selected.
+fn name_alternatives(runs: &[&Candidate]) -> String {
+    const LEAD: &str = "Other failed runs (choose with --run): ";
+    let name = |run: &&Candidate| match &run.outcome {
+        Some(outcome) => quoted(&outcome.scenario),
+        None => quoted(&run.dir.to_string_lossy()),
+    };
+    let mut seen = BTreeSet::new();
+    let names: Vec<_> = runs
+        .iter()
+        .map(name)
+        .filter(|name| seen.insert(name.clone()))
+        .collect();
+    format!("{LEAD}{}", reports::fit_list(&names, 80 - LEAD.len()))
+}
+
+fn list_alternatives(runs: &[&Candidate]) -> Vec<String> {
+    let mut lines = Vec::from_iter(runs.first().map(|_| "To choose a run, pass:".to_owned()));
+    lines.extend(
+        runs.iter()
+            .take(LISTED_MAX)
+            .map(|run| format!("  --run {}", run.describe())),
+    );
+    if runs.len() > LISTED_MAX {
+        lines.push(format!(
+            "  or --run SCENARIO for one of {} more",
+            runs.len() - LISTED_MAX
+        ));
+    }
+    lines
+}
+
+/// Reads the results in a job's directory. `None` if they are another tool's.
+fn read_results(job: &Path) -> anyhow::Result<Option<(Suite, Option<Comparison>)>> {
+    #[derive(Deserialize)]
+    struct Parts<C> {
+        cells: Option<IgnoredAny>,
+        comparison: Option<C>,
+    }
+    let file = job.join(RESULTS);
+    let read = || {
+        let text = read_text(&file)?;
+        if !text.trim_start().starts_with('{')
+            || serde_json::from_str::<Parts<IgnoredAny>>(&text)?
+                .cells
+                .is_none()
+        {
+            return Ok(None);
+        }
+        let suite: Suite = serde_json::from_str(&text)?;
+        anyhow::ensure!(suite.major <= suite::MAJOR, "a newer gauntlet wrote it");
+        let parts: Parts<Comparison> = serde_json::from_str(&text)?;
+        Ok(Some((suite, parts.comparison)))
+    };
+    read().map_err(|error: anyhow::Error| {
+        let file = printable(&file.to_string_lossy());
+        usage(format!(
+            "cannot read {file}: {error}; pass the directory of one run"
+        ))
+    })
+}
+
+/// The runs below a directory. Each list is in the order of its paths.
+pub struct StoredRuns {
+    pub jobs: Vec<StoredJob>,
+    /// The runs outside the jobs' directories.
+    pub others: Vec<PathBuf>,
+}
+
+pub struct StoredJob {
+    pub dir: PathBuf,
+    pub exit: Exit,
+    /// The runs that the job's results name. Those of a suite also have each run's exit code.
+    pub runs: Vec<(PathBuf, Option<Exit>)>,
+    /// The number of runs that the results name, but that are gone.
+    pub missing: usize,
+    /// The number of runs in `dir` that the results do not name, such as those of an earlier job.
+    pub unrelated: usize,
+}
+
+/// `None` if `root` is a run itself, or has neither runs nor a job's results.
+pub fn runs_below(root: &Path) -> anyhow::Result<Option<StoredRuns>> {
+    let (mut runs, job_dirs) = find_dirs(root)?;
+    runs.sort();
+    let mut jobs = Vec::new();
+    // A job's directory can contain another job's.
+    for dir in job_dirs.iter().rev() {
+        let Some((suite, comparison)) = read_results(&root.join(dir))? else {
+            continue;
+        };
+        let cell_runs = suite.cells.iter().flat_map(|cell| &cell.runs);
+        let differences = comparison.iter().flat_map(|all| &all.differences);
+        let listed: BTreeMap<_, _> = differences
+            .flat_map(|difference| [(&difference.new_dir, None), (&difference.base_dir, None)])
+            .chain(cell_runs.map(|run| (&run.dir, Some(Exit::of(run.exit)))))
+            .filter_map(|(run, exit)| Some((dir.join(run.as_ref()?), exit)))
+            .collect();
+        // A finding whose requests are withheld has no run.
+        let is_of_hunt = |run: &PathBuf| {
+            let mut findings = suite.find_dirs.iter();
+            findings.any(|finding| run.starts_with(dir.join(finding)))
+        };
+        let (own, unrelated): (Vec<_>, Vec<_>) = runs
+            .extract_if(.., |run| run.starts_with(dir))
+            .partition(|run| listed.contains_key(run) || is_of_hunt(run));
+        jobs.push(StoredJob {
+            dir: root.join(dir),
+            exit: Exit::of(suite.exit),
+            runs: own
+                .iter()
+                .map(|run| (root.join(run), listed.get(run).copied().flatten()))
+                .collect(),
+            missing: listed.keys().filter(|run| !own.contains(run)).count(),
+            unrelated: unrelated.len(),
+        });
+    }
+    if is_run(root) || (runs.is_empty() && jobs.is_empty()) {
+        return Ok(None);
+    }
+    jobs.reverse();
+    let others = runs.iter().map(|run| root.join(run)).collect();
+    Ok(Some(StoredRuns { jobs, others }))
+}
+
+/// Finds the run directories, and the directories with a job's results, relative to `root`. Links are not followed.
+fn find_dirs(root: &Path) -> anyhow::Result<(Vec<PathBuf>, BTreeSet<PathBuf>)> {
+    let (mut runs, mut jobs) = (Vec::new(), BTreeSet::new());
+    let mut dirs = WalkDir::new(root)
+        .into_iter()
+        .filter_entry(|entry| entry.file_type().is_dir());
+    let mut found = 0;
+    while let Some(entry) = dirs.next() {
+        let Ok(entry) = entry else { continue };
+        if found > DIRS_MAX {
+            return Err(usage(format!(
+                "{} has more than {DIRS_MAX} directories: pass the --out directory of a job",
+                root.display()
+            )));
+        }
+        found += 1;
+        if is_run(entry.path()) {
+            runs.push(entry.relative_path().to_owned());
+            dirs.skip_current_dir();
+        } else if entry.path().join(RESULTS).is_file() {
+            jobs.insert(entry.relative_path().to_owned());
+        }
+    }
+    runs.retain(|dir| !run_dir::is_copied_link(&root.join(dir)));
+    Ok((runs, jobs))
+}
