@@ -1,6 +1,5 @@
 //! `gauntlet check`.
 
-use std::collections::HashSet;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
@@ -13,17 +12,13 @@ use foreign::import::{OF_JEPSEN, of_jepsen};
 use reports::quoted;
 use runner::judging::{self, Sealed, StoredRun};
 use runner::judging::{measurements, sealed};
-use runner::run::archive::{
-    Archive, TruncatedArchive, has_robustness_reports, without_archive_suffix,
-};
-use runner::run::run_dir::is_copied_link;
+use runner::run::archive::{Archive, TruncatedArchive, has_robustness_reports};
 use runner::run::{Interrupted, SearchStatus};
 use runner::system::console::{causes, errln, out, out_painted, outln};
 use runner::system::output::if_readable;
 use runner::system::usage::usage;
 use search::triage::original::{StoredJob, StoredRuns, runs_below};
 use search::triage::rerun::run_directory;
-use walkdir::WalkDir;
 
 use super::robustness::{self, Results};
 use super::{KnownBugs, check_file as file};
@@ -203,9 +198,7 @@ fn check_runs(args: &CheckArgs, stored: &StoredRuns) -> anyhow::Result<Conclusio
     for run in &stored.others {
         worst = worst.merge(check_listed_run(args, run)?.conclusion.exit());
     }
-    let jobs = stored.jobs.iter().map(|job| &job.dir);
-    let checked: Vec<_> = jobs.chain(&stored.others).collect();
-    for archive in archives_beside(&args.path, &checked) {
+    for archive in &stored.archives {
         worst = worst.merge(Exit::Inconclusive);
         let name = printable(&archive.to_string_lossy());
         errln!("gauntlet: inconclusive: {name} was not checked; pass it by itself");
@@ -217,19 +210,6 @@ fn check_runs(args: &CheckArgs, stored: &StoredRuns) -> anyhow::Result<Conclusio
         jobs => Conclusion::new(worst, Coverage::some(jobs, "job(s)")).and(runs),
     };
     Ok(conclusion.json(args.json))
-}
-
-/// The archives below `root` that are outside the `checked` directories. Each may be another run.
-fn archives_beside(root: &Path, checked: &[&PathBuf]) -> Vec<PathBuf> {
-    let checked: HashSet<&Path> = checked.iter().map(|dir| dir.as_path()).collect();
-    let entries = WalkDir::new(root).sort_by_file_name().into_iter();
-    entries
-        .filter_entry(|entry| !checked.contains(entry.path()) && !is_copied_link(entry.path()))
-        .flatten()
-        .filter(|entry| entry.file_type().is_file())
-        .filter(|entry| without_archive_suffix(&entry.file_name().to_string_lossy()).is_some())
-        .map(walkdir::DirEntry::into_path)
-        .collect()
 }
 
 /// Fails if a run has a file of records both with and without compression, and the two differ.

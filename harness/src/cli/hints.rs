@@ -7,7 +7,7 @@ use checker::history::words::printable;
 use checker::history::{limits, open};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use reports::quoted;
-use runner::run::archive::without_archive_suffix;
+use runner::run::archive::has_archive_name;
 use runner::subject::EMBEDDED;
 use scenarios::bugs::{self, Bug};
 use scenarios::combination::{nemeses, workloads};
@@ -209,7 +209,7 @@ fn is_stored_run(name: &str) -> bool {
     if path.is_dir() {
         return path.join("plan.toml").is_file() || path.join("latest").is_dir();
     }
-    if name.ends_with(".html") || without_archive_suffix(name).is_some() {
+    if name.ends_with(".html") || has_archive_name(path) {
         return path.is_file();
     }
     let text = limits::PLAN.read_text(path);

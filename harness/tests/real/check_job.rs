@@ -84,6 +84,10 @@ fn check_exits_as_the_job_did_unless_a_run_has_become_worse() {
     let printed = shell(dir, "gauntlet check runs --known none.toml", 0);
     assert!(printed.contains("Not checked: 1 run that"), "{printed}");
 
+    let hide = "cp -r runs packed; tar czf packed/old.tgz runs/contended; rm -r packed/contended";
+    let printed = shell(dir, &format!("{hide}; gauntlet check packed"), 2);
+    assert!(printed.contains("old.tgz was not checked"), "{printed}");
+
     // No run shows why this job fails.
     shell(dir, "gauntlet ci contended.toml --shard 2/2 --out empty", 4);
     shell(dir, "gauntlet check empty", 4);

@@ -116,7 +116,10 @@ impl Archive {
         let mut runs_with_keys = BTreeSet::new();
         let mut with_archives = BTreeSet::new();
         let is_archive = visit_entries(path, &mut |entry| {
-            if is_inner_archive(&entry) && with_archives.len() < RUNS_MAX {
+            if entry.kind == EntryKind::File
+                && has_archive_name(&entry.name)
+                && with_archives.len() < RUNS_MAX
+            {
                 with_archives.extend(entry.name.parent().map(Path::to_owned));
             }
             if entry.name.parent().and_then(segments::run_of).is_some() {
@@ -193,16 +196,15 @@ impl Archive {
     }
 }
 
-fn is_inner_archive(entry: &Entry<'_>) -> bool {
-    let name = entry.name.file_name().unwrap_or_default().to_string_lossy();
+/// Whether a file is named like an archive. Its contents are not read.
+pub fn has_archive_name(file: &Path) -> bool {
+    let name = file.file_name().unwrap_or_default().to_string_lossy();
     // macOS stores a file's attributes under its name with this prefix.
-    entry.kind == EntryKind::File
-        && !name.starts_with("._")
-        && without_archive_suffix(&name).is_some()
+    !name.starts_with("._") && without_archive_suffix(&name).is_some()
 }
 
 /// Returns `None` if the name does not end like an archive's.
-pub fn without_archive_suffix(name: &str) -> Option<&str> {
+fn without_archive_suffix(name: &str) -> Option<&str> {
     [".zip", ".tar", ".tgz", ".tar.gz", ".tar.xz", ".tar.zst"]
         .iter()
         .find_map(|suffix| name.strip_suffix(suffix))

@@ -17,7 +17,7 @@ use failpoints::process::Temporary;
 use foreign::import::etcd_report::is_report;
 use foreign::import::{OF_JEPSEN, of_jepsen};
 use reports::quoted;
-use runner::run::archive::extract_chosen;
+use runner::run::archive::{extract_chosen, has_archive_name};
 use runner::system::usage::usage;
 use tempfile::TempDir;
 
@@ -281,10 +281,7 @@ fn other_input(file: &Path) -> Option<PathBuf> {
         .iter()
         .find_map(|suffix| name.strip_suffix(suffix))
         .unwrap_or(name);
-    let is_archive = [".zip", ".tar", ".tgz"]
-        .iter()
-        .any(|suffix| plain.ends_with(suffix));
-    (is_archive || OF_JEPSEN.contains(&plain)).then(|| file.to_owned())
+    (has_archive_name(file) || OF_JEPSEN.contains(&plain)).then(|| file.to_owned())
 }
 
 /// Also chooses misnamed files, such as `watch.json.gz`, so that the reader rejects the report instead of missing them.

@@ -1,6 +1,7 @@
 //! The `expect` action: checks a page, a metric, the log or the process of a member.
 
 pub(super) mod custom_call;
+pub(super) mod named;
 mod overlapping;
 pub(super) mod probes;
 mod rejections;

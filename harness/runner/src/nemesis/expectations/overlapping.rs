@@ -7,35 +7,72 @@ use futures_util::stream::FuturesUnordered;
 
 use crate::nemesis::context::claims::Reading;
 
-/// Starts an attempt, and until `end` another after each `patience` in which none has succeeded. Returns the first success,
-/// or else the last reading. The request must be one that does no harm if several attempts take effect.
+/// Whether further attempts start after one has ended.
+pub(super) enum Next {
+    /// None does.
+    Stop,
+    /// Only while another still waits for its response.
+    WhileWaiting,
+    RepeatAfter(Duration),
+}
+
+/// Starts an attempt, and before `end` another after each `patience`. Passes each result to `conclude` when it arrives.
+///
+/// Every attempt is awaited, because it is recorded only when it ends. Returns the first error.
+pub(super) async fn overlap<T, F: Future<Output = anyhow::Result<T>>>(
+    start: impl Fn() -> F,
+    patience: Duration,
+    end: Instant,
+    mut conclude: impl FnMut(T) -> Next,
+) -> anyhow::Result<()> {
+    let mut attempts = FuturesUnordered::from_iter([start()]);
+    let mut next_start = Instant::now() + patience;
+    let mut has_stopped = false;
+    let mut first_error = None;
+    loop {
+        tokio::select! {
+            Some(attempt) = attempts.next() => match attempt.map(&mut conclude) {
+                Ok(Next::Stop) => has_stopped = true,
+                Ok(Next::WhileWaiting) => has_stopped |= attempts.is_empty(),
+                Ok(Next::RepeatAfter(pause)) => next_start = next_start.min(Instant::now() + pause),
+                Err(error) => {
+                    has_stopped = true;
+                    first_error.get_or_insert(error);
+                }
+            },
+            () = tokio::time::sleep_until(next_start.into()), if !has_stopped && next_start < end => {
+                attempts.push(start());
+                next_start = Instant::now() + patience;
+            }
+            else => return first_error.map_or(Ok(()), Err),
+        }
+    }
+}
+
+/// Returns the first success of overlapping attempts, or else the last reading. The request must be one that does no harm
+/// if several attempts take effect.
 pub(super) async fn first_success<F: Future<Output = anyhow::Result<Reading>>>(
     read: impl Fn() -> F,
     patience: Duration,
     end: Instant,
 ) -> anyhow::Result<Reading> {
-    let mut attempts = FuturesUnordered::from_iter([read()]);
-    let mut next_start = Instant::now() + patience;
-    let mut result = None;
-    // Every attempt is awaited, because it is recorded only when it ends.
-    while !attempts.is_empty() {
-        let is_final = matches!(result, Some(Ok(Reading::Met(_)) | Err(_)));
-        tokio::select! {
-            Some(mut reading) = attempts.next() => {
-                if let Ok(Reading::Met(observed)) = &mut reading {
-                    observed.at = Some(Instant::now());
-                }
-                if !is_final {
-                    result = Some(reading);
-                }
-            }
-            () = tokio::time::sleep_until(next_start.into()), if !is_final && next_start < end => {
-                attempts.push(read());
-                next_start = Instant::now() + patience;
-            }
+    let mut success = None;
+    let mut last = None;
+    let ended = overlap(read, patience, end, |mut reading| {
+        if let Reading::Met(observed) = &mut reading {
+            observed.at = Some(Instant::now());
+            success.get_or_insert(reading);
+            Next::Stop
+        } else {
+            last = Some(reading);
+            Next::WhileWaiting
         }
+    })
+    .await;
+    match success {
+        Some(success) => Ok(success),
+        None => ended.map(|()| last.expect("the first attempt has ended")),
     }
-    result.expect("the first attempt has ended")
 }
 
 #[cfg(test)]

@@ -1,58 +1,28 @@
 //! The `request` action: sends requests that must succeed, must be rejected, or must not succeed for a time.
-//!
-//! The arguments of named requests are chosen so that a request does little harm if a store wrongly accepts it.
-//!
-//! Requests about keys use [`KEY`], and those about users and roles [`ACCOUNT`]. `member_add` and `learner_add` name a
-//! reserved loopback port, whose member never starts. The `_duplicate` membership requests use the target's peer URL,
-//! alarm requests name its NOSPACE alarm, and `compact` and `downgrade_validate` have an invalid revision or version.
 
-use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, bail, ensure};
 use api::errors;
 use checker::history::{
-    Access, AccountsRequest, AuthRequest, Bytes, ClusterRequest, DeleteRequest, ErrorOrigin,
-    ExpectationOutcome, MaintenanceRequest, Member, Outcome, Purpose, PutRequest, RangeRequest,
-    Request, StepOutcome, TxnOp, TxnRequest,
+    ClusterRequest, ErrorOrigin, ExpectationOutcome, Outcome, Purpose, Request, StepOutcome,
 };
 use checker::run::{Class, class_of, error_text};
 use client::calls::Call;
-use client::rpc::Credentials;
-use failpoints::ports::{self, PortLease};
 use failpoints::process::Stopwatch;
-use futures_util::StreamExt as _;
-use futures_util::stream::FuturesUnordered;
 use scenarios::plan::{CustomCall, RequestStep, Rpc};
 
-use super::overlapping::first_success;
+use super::named::SparePorts;
+use super::overlapping::{Next, first_success, overlap};
 use super::rejections::{ErrorKind, RejectionStreak, Steadiness, judge_rejection, kind_of_error};
 use crate::cluster::StaleAnchor;
 use crate::nemesis::context::StepContext;
 use crate::nemesis::context::claims::{Claim, Observed, Reading, ensure_observed_throughout};
 use crate::nemesis::faults::Faults;
 use crate::nemesis::faults::membership::explain_failed_addition;
-use crate::nemesis::progress::member_list;
 use crate::nemesis::requests::promotion::{LeaderRejection, VoterLogs, follow_voter_logs};
 use crate::nemesis::requests::unhelpful::LockClients;
 use crate::workload::admin::{ASK_LIMIT, Admin, Delivery, Sender, failure_of};
-use crate::workload::setup::grant;
-
-pub(super) const KEY: &str = "gauntlet/request";
-
-/// The name of the user and of the role that auth requests refer to.
-const ACCOUNT: &str = "gauntlet-request";
-
-const UNKNOWN_MEMBER: u64 = 0x6761_756e_746c_6574;
-
-const LARGE_BYTES: usize = 64 << 10;
-
-/// The number of operations of `txn_large`: one more than etcd's default limit.
-const LARGE_TXN_OPS: usize = 129;
-
-/// The TTL of `lease_grant`, in seconds. Longer than a run.
-const LEASE_TTL_S: i64 = 86_400;
 
 /// The delay between membership changes, because Raft drops one that follows another too closely.
 const MEMBERSHIP_PAUSE: Duration = Duration::from_millis(30);
@@ -62,39 +32,6 @@ const REPEAT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The most attempts that start, in the time of `no_success` or `within`, while earlier ones wait for a response.
 const WAITING_ATTEMPTS_MAX: u32 = 8;
-
-const SPARE_PORTS_MAX: usize = 64;
-
-/// Reserved loopback ports on which nothing listens, for the peer URLs of members that never start.
-#[derive(Clone, Default)]
-pub(in crate::nemesis) struct SparePorts {
-    /// The latest ports of named requests, each of which gets a new one.
-    recent: Arc<Mutex<VecDeque<PortLease>>>,
-    by_placeholder: Arc<Mutex<HashMap<&'static str, PortLease>>>,
-}
-
-impl SparePorts {
-    fn new_url(&self) -> anyhow::Result<String> {
-        let lease = ports::lease()?;
-        let url = format!("http://127.0.0.1:{}", lease.port());
-        let mut leases = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
-        if leases.len() == SPARE_PORTS_MAX {
-            leases.pop_front();
-        }
-        leases.push_back(lease);
-        Ok(url)
-    }
-
-    /// The port that a placeholder stands for throughout the run.
-    pub(super) fn port_of(&self, placeholder: &'static str) -> anyhow::Result<u16> {
-        let leases = self.by_placeholder.lock();
-        let mut leases = leases.unwrap_or_else(PoisonError::into_inner);
-        if !leases.contains_key(placeholder) {
-            leases.insert(placeholder, ports::lease()?);
-        }
-        Ok(leases[placeholder].port())
-    }
-}
 
 /// One of a step's requests.
 #[derive(Clone, Copy)]
@@ -245,34 +182,21 @@ impl Prober<'_> {
             self.send_probe(step, probe, member, Some(time_left))
         };
         let patience = REPEAT_PAUSE.max(time / WAITING_ATTEMPTS_MAX);
-        let mut attempts = FuturesUnordered::from_iter([send()]);
-        let mut next_start = Instant::now() + patience;
         let mut was_sent = false;
         let mut success = None;
         let mut last_error = None;
-        // Every attempt is awaited, because it is recorded only when it ends.
-        loop {
-            let has_next = success.is_none() && next_start + REPEAT_PAUSE < end;
-            tokio::select! {
-                Some(attempt) = attempts.next() => {
-                    let attempt = attempt?;
-                    let observed = observe(&attempt.outcome);
-                    if let Outcome::Error { origin, .. } = attempt.outcome {
-                        was_sent |= !attempt.has_failed_login
-                            && matches!(origin, ErrorOrigin::Server | ErrorOrigin::Deadline);
-                        last_error = Some(observed);
-                        next_start = next_start.min(Instant::now() + REPEAT_PAUSE);
-                    } else {
-                        success.get_or_insert((Instant::now(), observed));
-                    }
-                }
-                () = tokio::time::sleep_until(next_start.into()), if has_next => {
-                    attempts.push(send());
-                    next_start = Instant::now() + patience;
-                }
-                else => break,
-            }
-        }
+        overlap(send, patience, end - REPEAT_PAUSE, |attempt| {
+            let observed = observe(&attempt.outcome);
+            let Outcome::Error { origin, .. } = attempt.outcome else {
+                success.get_or_insert((Instant::now(), observed));
+                return Next::Stop;
+            };
+            was_sent |= !attempt.has_failed_login
+                && matches!(origin, ErrorOrigin::Server | ErrorOrigin::Deadline);
+            last_error = Some(observed);
+            Next::RepeatAfter(REPEAT_PAUSE)
+        })
+        .await?;
         if let Some((at, observed)) = success {
             ensure!(
                 at <= end,
@@ -539,134 +463,6 @@ impl Prober<'_> {
             leader_rejection,
         })
     }
-
-    async fn build_request(
-        &self,
-        step: &RequestStep,
-        rpc: Rpc,
-        member: &str,
-    ) -> anyhow::Result<Request> {
-        use Request::{Accounts, Auth, Cluster, Maintenance};
-        let now = self.context.admin.recorder().clock().now();
-        let put = |padding: usize| PutRequest {
-            key: Bytes::from(KEY),
-            value: Bytes::from(format!("r{now}{}", "x".repeat(padding))),
-            ..Default::default()
-        };
-        let get = |revision| RangeRequest {
-            key: Bytes::from(KEY),
-            revision,
-            ..Default::default()
-        };
-        let txn = |success| {
-            Request::Txn(TxnRequest {
-                success,
-                ..Default::default()
-            })
-        };
-        let (user, role) = (ACCOUNT.to_owned(), ACCOUNT.to_owned());
-        let password = Credentials::of(ACCOUNT).password_name();
-        Ok(match rpc {
-            Rpc::Get => Request::Range(get(0)),
-            Rpc::GetFirstRevision => Request::Range(get(1)),
-            Rpc::Put => Request::Put(put(0)),
-            Rpc::PutLarge => Request::Put(put(LARGE_BYTES)),
-            Rpc::Delete => Request::Delete(DeleteRequest {
-                key: Bytes::from(KEY),
-                ..Default::default()
-            }),
-            Rpc::TxnPut => txn(vec![TxnOp::Put(put(0))]),
-            Rpc::TxnLarge => txn(vec![TxnOp::Range(get(0)); LARGE_TXN_OPS]),
-            Rpc::TxnDuplicate => txn(vec![TxnOp::Put(put(0)), TxnOp::Put(put(1))]),
-            Rpc::Compact => Request::Compact {
-                revision: i64::MAX,
-                physical: false,
-            },
-            Rpc::LeaseGrant => Request::LeaseGrant {
-                id: 0,
-                ttl: LEASE_TTL_S,
-            },
-            Rpc::MemberList => Cluster(ClusterRequest::List { linearizable: true }),
-            Rpc::MemberAdd | Rpc::LearnerAdd => Cluster(ClusterRequest::Add {
-                peer_urls: vec![self.spare_ports.new_url()?],
-                learner: rpc == Rpc::LearnerAdd,
-            }),
-            Rpc::MemberAddDuplicate => Cluster(ClusterRequest::Add {
-                peer_urls: listed_member(self.context.admin, member).await?.peer_urls,
-                learner: false,
-            }),
-            Rpc::MemberPromote => Cluster(ClusterRequest::Promote {
-                id: self.member_argument(step).await?.0,
-            }),
-            Rpc::MemberRemove => Cluster(ClusterRequest::Remove {
-                id: self.member_argument(step).await?.0,
-            }),
-            Rpc::MemberUpdate => {
-                let (id, peer_urls) = self.member_argument(step).await?;
-                Cluster(ClusterRequest::Update { id, peer_urls })
-            }
-            Rpc::MemberUpdateDuplicate => Cluster(ClusterRequest::Update {
-                id: self.member_argument(step).await?.0,
-                peer_urls: listed_member(self.context.admin, member).await?.peer_urls,
-            }),
-            Rpc::MoveLeader => Maintenance(MaintenanceRequest::MoveLeader {
-                target: self.member_argument(step).await?.0,
-            }),
-            Rpc::Status => Maintenance(MaintenanceRequest::Status),
-            Rpc::Defragment => Maintenance(MaintenanceRequest::Defragment),
-            Rpc::Hash => Maintenance(MaintenanceRequest::Hash),
-            Rpc::HashKv => Maintenance(MaintenanceRequest::HashKv { revision: 0 }),
-            Rpc::Snapshot => Maintenance(MaintenanceRequest::Snapshot),
-            Rpc::AlarmList => Maintenance(MaintenanceRequest::AlarmList),
-            Rpc::AlarmRaise => Maintenance(MaintenanceRequest::AlarmRaise {
-                member: self.context.admin.member_id(member).await?,
-                corrupt: false,
-            }),
-            Rpc::AlarmClear => Maintenance(MaintenanceRequest::AlarmClear {
-                member: self.context.admin.member_id(member).await?,
-                corrupt: false,
-            }),
-            // No release can be downgraded to this version.
-            Rpc::DowngradeValidate => Maintenance(MaintenanceRequest::DowngradeValidate {
-                version: "3.0".into(),
-            }),
-            Rpc::AuthEnable => Auth(AuthRequest::Enable),
-            Rpc::AuthDisable => Auth(AuthRequest::Disable),
-            Rpc::UserAdd => Auth(AuthRequest::UserAdd { user, password }),
-            Rpc::UserGet => Accounts(AccountsRequest::User { user }),
-            Rpc::UserList => Accounts(AccountsRequest::Users),
-            Rpc::UserChangePassword => Auth(AuthRequest::UserChangePassword { user, password }),
-            Rpc::UserGrantRole => Auth(AuthRequest::UserGrantRole { user, role }),
-            Rpc::UserRevokeRole => Auth(AuthRequest::UserRevokeRole { user, role }),
-            Rpc::UserDelete => Auth(AuthRequest::UserDelete { user }),
-            Rpc::RoleAdd => Auth(AuthRequest::RoleAdd { role }),
-            Rpc::RoleGet => Accounts(AccountsRequest::Role { role }),
-            Rpc::RoleList => Accounts(AccountsRequest::Roles),
-            Rpc::RoleGrantPermission => Auth(grant(&role, KEY, Access::Read)),
-            Rpc::RoleRevokePermission => Auth(AuthRequest::RoleRevokePermission {
-                role,
-                key: Bytes::from(KEY),
-                range_end: Bytes::from(KEY).prefix_end(),
-            }),
-            Rpc::RoleDelete => Auth(AuthRequest::RoleDelete { role }),
-        })
-    }
-
-    /// The member ID and peer URLs to put in a membership request. They are those of the member that the step's `of`
-    /// field names or, without that field, those of a learner. If there is no learner, they are made up.
-    async fn member_argument(&self, step: &RequestStep) -> anyhow::Result<(u64, Vec<String>)> {
-        let member = if let Some(target) = &step.of {
-            let name = self.context.resolve_one(target).await?;
-            Some(listed_member(self.context.admin, &name).await?)
-        } else {
-            let mut members = member_list(self.context.admin).await?.into_iter();
-            members.find(|member| member.learner)
-        };
-        Ok(match member {
-            Some(member) => (member.id, member.peer_urls),
-            None => (UNKNOWN_MEMBER, vec![self.spare_ports.new_url()?]),
-        })
-    }
 }
 
 /// A client of only this member could not have sent the step's requests, if their token came from another.
@@ -716,13 +512,6 @@ async fn conclude_removal(admin: &Admin, removal: &Removal, class: Class) -> any
         // The member list decides, once the faults are healed.
         _ => Ok(()),
     }
-}
-
-async fn listed_member(admin: &Admin, name: &str) -> anyhow::Result<Member> {
-    let id = admin.cluster().roster().id(name).await;
-    let mut members = member_list(admin).await?.into_iter();
-    let member = members.find(|member| member.id == id);
-    member.with_context(|| format!("{name} is not in the member list"))
 }
 
 fn observe(outcome: &Outcome) -> Observed {

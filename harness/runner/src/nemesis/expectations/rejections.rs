@@ -12,7 +12,7 @@ use checker::run::{Class, class_of, is_last_word};
 use checker::verdict::constant_words;
 use scenarios::plan::{RequestStep, Target};
 
-use super::probes::KEY;
+use super::named::KEY;
 use crate::nemesis::STEP_LIMIT;
 use crate::nemesis::faults::Faults;
 use crate::nemesis::faults::membership::{DESPITE_QUORUM, dispensable_voters};

@@ -24,7 +24,7 @@ use self::overlap::BackgroundSteps;
 use super::context::course::Course;
 use super::context::stale::MissedAnchors;
 use super::context::targets::Targets;
-use super::expectations::probes::SparePorts;
+use super::expectations::named::SparePorts;
 use super::faults::Faults;
 use super::faults::clients::ClientControl;
 use super::requests::unhelpful::LockClients;

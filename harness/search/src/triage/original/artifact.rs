@@ -4,8 +4,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use checker::history::limits::DIRS_MAX;
-use checker::history::read_text;
 use checker::history::words::{count, printable};
 use checker::known::Failure;
 use checker::verdict::{Exit, Verdict};
@@ -14,18 +12,15 @@ use reports::suite::comparison::{Comparison, Difference};
 use reports::suite::{self, Suite};
 use runner::campaign::odds::HitCount;
 use runner::judging;
-use runner::run::{Outcome, run_dir};
+use runner::run::Outcome;
 use runner::system::output::if_readable;
 use runner::system::usage::usage;
 use scenarios::combination::Combination;
-use serde::Deserialize;
-use serde::de::IgnoredAny;
-use walkdir::WalkDir;
 
-use super::{Selector, is_run};
+use super::Selector;
+use super::stored::{Contents, read_results};
 use crate::triage::rerun::{is_failure, verdict_with_guarantees};
 
-pub(super) const RESULTS: &str = "results.json";
 /// The maximum number of other runs that a message lists.
 const LISTED_MAX: usize = 8;
 
@@ -131,7 +126,11 @@ impl Candidate {
 
 impl<'a> Artifact<'a> {
     pub(super) fn scan(root: &'a Path, name: &'a str, is_extracted: bool) -> anyhow::Result<Self> {
-        let (run_dirs, job_dirs) = find_dirs(root)?;
+        let Contents {
+            runs: run_dirs,
+            job_dirs,
+            ..
+        } = Contents::find(root)?;
         if run_dirs.is_empty() && job_dirs.is_empty() {
             return Err(usage(format!(
                 "{name} contains no plan.toml: pass a run directory, the --out directory of a job, or an archive of either"
@@ -350,123 +349,4 @@ fn list_alternatives(runs: &[&Candidate]) -> Vec<String> {
         ));
     }
     lines
-}
-
-/// Reads the results in a job's directory. `None` if they are another tool's.
-fn read_results(job: &Path) -> anyhow::Result<Option<(Suite, Option<Comparison>)>> {
-    #[derive(Deserialize)]
-    struct Parts<C> {
-        cells: Option<IgnoredAny>,
-        comparison: Option<C>,
-    }
-    let file = job.join(RESULTS);
-    let read = || {
-        let text = read_text(&file)?;
-        if !text.trim_start().starts_with('{')
-            || serde_json::from_str::<Parts<IgnoredAny>>(&text)?
-                .cells
-                .is_none()
-        {
-            return Ok(None);
-        }
-        let suite: Suite = serde_json::from_str(&text)?;
-        anyhow::ensure!(suite.major <= suite::MAJOR, "a newer gauntlet wrote it");
-        let parts: Parts<Comparison> = serde_json::from_str(&text)?;
-        Ok(Some((suite, parts.comparison)))
-    };
-    read().map_err(|error: anyhow::Error| {
-        let file = printable(&file.to_string_lossy());
-        usage(format!(
-            "cannot read {file}: {error}; pass the directory of one run"
-        ))
-    })
-}
-
-/// The runs below a directory. Each list is in the order of its paths.
-pub struct StoredRuns {
-    pub jobs: Vec<StoredJob>,
-    /// The runs outside the jobs' directories.
-    pub others: Vec<PathBuf>,
-}
-
-pub struct StoredJob {
-    pub dir: PathBuf,
-    pub exit: Exit,
-    /// The runs that the job's results name. Those of a suite also have each run's exit code.
-    pub runs: Vec<(PathBuf, Option<Exit>)>,
-    /// The number of runs that the results name, but that are gone.
-    pub missing: usize,
-    /// The number of runs in `dir` that the results do not name, such as those of an earlier job.
-    pub unrelated: usize,
-}
-
-/// `None` if `root` is a run itself, or has neither runs nor a job's results.
-pub fn runs_below(root: &Path) -> anyhow::Result<Option<StoredRuns>> {
-    let (mut runs, job_dirs) = find_dirs(root)?;
-    runs.sort();
-    let mut jobs = Vec::new();
-    // A job's directory can contain another job's.
-    for dir in job_dirs.iter().rev() {
-        let Some((suite, comparison)) = read_results(&root.join(dir))? else {
-            continue;
-        };
-        let cell_runs = suite.cells.iter().flat_map(|cell| &cell.runs);
-        let differences = comparison.iter().flat_map(|all| &all.differences);
-        let listed: BTreeMap<_, _> = differences
-            .flat_map(|difference| [(&difference.new_dir, None), (&difference.base_dir, None)])
-            .chain(cell_runs.map(|run| (&run.dir, Some(Exit::of(run.exit)))))
-            .filter_map(|(run, exit)| Some((dir.join(run.as_ref()?), exit)))
-            .collect();
-        // A finding whose requests are withheld has no run.
-        let is_of_hunt = |run: &PathBuf| {
-            let mut findings = suite.find_dirs.iter();
-            findings.any(|finding| run.starts_with(dir.join(finding)))
-        };
-        let (own, unrelated): (Vec<_>, Vec<_>) = runs
-            .extract_if(.., |run| run.starts_with(dir))
-            .partition(|run| listed.contains_key(run) || is_of_hunt(run));
-        jobs.push(StoredJob {
-            dir: root.join(dir),
-            exit: Exit::of(suite.exit),
-            runs: own
-                .iter()
-                .map(|run| (root.join(run), listed.get(run).copied().flatten()))
-                .collect(),
-            missing: listed.keys().filter(|run| !own.contains(run)).count(),
-            unrelated: unrelated.len(),
-        });
-    }
-    if is_run(root) || (runs.is_empty() && jobs.is_empty()) {
-        return Ok(None);
-    }
-    jobs.reverse();
-    let others = runs.iter().map(|run| root.join(run)).collect();
-    Ok(Some(StoredRuns { jobs, others }))
-}
-
-/// Finds the run directories, and the directories with a job's results, relative to `root`. Links are not followed.
-fn find_dirs(root: &Path) -> anyhow::Result<(Vec<PathBuf>, BTreeSet<PathBuf>)> {
-    let (mut runs, mut jobs) = (Vec::new(), BTreeSet::new());
-    let mut dirs = WalkDir::new(root)
-        .into_iter()
-        .filter_entry(|entry| entry.file_type().is_dir());
-    let mut found = 0;
-    while let Some(entry) = dirs.next() {
-        let Ok(entry) = entry else { continue };
-        if found > DIRS_MAX {
-            return Err(usage(format!(
-                "{} has more than {DIRS_MAX} directories: pass the --out directory of a job",
-                root.display()
-            )));
-        }
-        found += 1;
-        if is_run(entry.path()) {
-            runs.push(entry.relative_path().to_owned());
-            dirs.skip_current_dir();
-        } else if entry.path().join(RESULTS).is_file() {
-            jobs.insert(entry.relative_path().to_owned());
-        }
-    }
-    runs.retain(|dir| !run_dir::is_copied_link(&root.join(dir)));
-    Ok((runs, jobs))
 }

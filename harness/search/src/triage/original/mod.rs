@@ -11,6 +11,7 @@
 //! counts as failed, and so does a failed `gauntlet test`. With a run's path, `--run` selects any run.
 
 mod artifact;
+mod stored;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -33,8 +34,9 @@ use runner::system::usage::usage;
 use scenarios::plan::Plan;
 use tempfile::TempDir;
 
-use self::artifact::{Artifact, RESULTS};
-pub use self::artifact::{StoredJob, StoredRuns, runs_below};
+use self::artifact::Artifact;
+use self::stored::RESULTS;
+pub use self::stored::{StoredJob, StoredRuns, runs_below};
 use crate::triage::evidence::{Evidence, own_target};
 use crate::triage::replay;
 
