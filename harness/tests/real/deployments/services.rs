@@ -7,7 +7,7 @@ use crate::pairs::assert_sound;
 use crate::support::{Gauntlet, dir_of, processes_naming, text};
 
 /// Runs the `ci` job of an example with its known-bug file, and with `programs` first in `PATH`.
-fn assert_green(gauntlet: &Gauntlet, name: &str, programs: Option<&Path>) {
+fn assert_green(gauntlet: &Gauntlet, name: &str, scenario: &str, programs: Option<&Path>) {
     let (store, known) = (
         example(gauntlet, name, &[]),
         format!("examples/{name}/known.toml"),
@@ -18,7 +18,7 @@ fn assert_green(gauntlet: &Gauntlet, name: &str, programs: Option<&Path>) {
         .into_iter()
         .chain(std::env::split_paths(&path));
     let path = std::env::join_paths(path).unwrap();
-    let mut command = gauntlet.command(&["ci", "kubernetes", "--seed", "1"]);
+    let mut command = gauntlet.command(&["ci", scenario, "--seed", "1"]);
     command.args(["--store", &store, "--known", &known]);
     let output = command.env("PATH", &path).output().unwrap();
     let [stdout, stderr] =
@@ -30,7 +30,8 @@ fn assert_green(gauntlet: &Gauntlet, name: &str, programs: Option<&Path>) {
 #[ignore = "needs etcd 3.7.5"]
 fn the_job_of_grpc_proxy_is_green() {
     let gauntlet = Gauntlet::new();
-    assert_green(&gauntlet, "grpc-proxy", etcd(&gauntlet, "3.7.5").parent());
+    let etcd = etcd(&gauntlet, "3.7.5");
+    assert_green(&gauntlet, "grpc-proxy", "kubernetes", etcd.parent());
 }
 
 #[test]
@@ -61,16 +62,25 @@ mod kine {
     use super::*;
     use crate::doctor::{differences, examine};
 
+    /// kine can lose a create that races with a compaction, which must fail the job. See docs/kubernetes.md.
+    fn assert_green_without_compaction(name: &str) {
+        let gauntlet = Gauntlet::new();
+        let built_in = include_str!("../../../../scenarios/library/kubernetes.toml");
+        let scenario = format!("{built_in}\n[traffic.weights]\nkube_compact = 0\n");
+        std::fs::write(gauntlet.out.path().join("kubernetes.toml"), scenario).unwrap();
+        assert_green(&gauntlet, name, "kubernetes.toml", None);
+    }
+
     #[test]
     #[ignore = "needs kine 0.17.6 in PATH"]
     fn the_job_of_kine_on_sqlite_is_green() {
-        assert_green(&Gauntlet::new(), "kine-sqlite", None);
+        assert_green_without_compaction("kine-sqlite");
     }
 
     #[test]
     #[ignore = "needs kine 0.17.6 in PATH, and PostgreSQL"]
     fn the_job_of_kine_on_postgresql_is_green() {
-        assert_green(&Gauntlet::new(), "kine-postgres", None);
+        assert_green_without_compaction("kine-postgres");
     }
 
     #[test]
