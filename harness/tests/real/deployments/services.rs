@@ -62,25 +62,21 @@ mod kine {
     use super::*;
     use crate::doctor::{differences, examine};
 
-    /// kine can lose a create that races with a compaction, which must fail the job. See docs/kubernetes.md.
-    fn assert_green_without_compaction(name: &str) {
-        let gauntlet = Gauntlet::new();
-        let built_in = include_str!("../../../../scenarios/library/kubernetes.toml");
-        let scenario = format!("{built_in}\n[traffic.weights]\nkube_compact = 0\n");
-        std::fs::write(gauntlet.out.path().join("kubernetes.toml"), scenario).unwrap();
-        assert_green(&gauntlet, name, "kubernetes.toml", None);
-    }
-
     #[test]
     #[ignore = "needs kine 0.17.6 in PATH"]
     fn the_job_of_kine_on_sqlite_is_green() {
-        assert_green_without_compaction("kine-sqlite");
+        assert_green(&Gauntlet::new(), "kine-sqlite", "kubernetes", None);
     }
 
     #[test]
     #[ignore = "needs kine 0.17.6 in PATH, and PostgreSQL"]
     fn the_job_of_kine_on_postgresql_is_green() {
-        assert_green_without_compaction("kine-postgres");
+        // kine can lose a create that races with a compaction, which must fail the job. See docs/kubernetes.md.
+        let gauntlet = Gauntlet::new();
+        let built_in = include_str!("../../../../scenarios/library/kubernetes.toml");
+        let scenario = format!("{built_in}\n[traffic.weights]\nkube_compact = 0\n");
+        std::fs::write(gauntlet.out.path().join("kubernetes.toml"), scenario).unwrap();
+        assert_green(&gauntlet, "kine-postgres", "kubernetes.toml", None);
     }
 
     #[test]
