@@ -281,7 +281,7 @@ fn other_input(file: &Path) -> Option<PathBuf> {
         .iter()
         .find_map(|suffix| name.strip_suffix(suffix))
         .unwrap_or(name);
-    (has_archive_name(file) || OF_JEPSEN.contains(&plain)).then(|| file.to_owned())
+    (has_archive_name(Path::new(plain)) || OF_JEPSEN.contains(&plain)).then(|| file.to_owned())
 }
 
 /// Also chooses misnamed files, such as `watch.json.gz`, so that the reader rejects the report instead of missing them.
