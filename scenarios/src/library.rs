@@ -37,6 +37,8 @@ const LARGE_FILES: [(&str, &str); 1] = library!["kubernetes-scale"];
 fn files() -> Vec<(&'static str, &'static str)> {
     let files = library![
         "steady",
+        "requests-alone",
+        "requests-cluster",
         "random-kills",
         "kubernetes",
         "lease-checkpoints",

@@ -71,6 +71,11 @@ impl Plan {
         self.origin == PlanOrigin::Hunt
     }
 
+    /// Whether the clients send generated requests, which may be invalid and may change anything in the cluster.
+    pub fn has_generated_requests(&self) -> bool {
+        self.is_hunt() || self.traffic.requests.is_some()
+    }
+
     /// Sets `origin`, `shrunk` and `external_clients` in a plan that was stored before format 1.16 added them.
     pub(crate) fn derive_origin(&mut self) {
         const HUNT_TITLE: &str = "Requests drawn from the API's description";

@@ -28,7 +28,8 @@ pub use crate::steps::{UnhelpfulClients, UnhelpfulKind};
 pub use crate::stores::pin::{StoreKind, StorePin};
 pub use crate::survey::SurveyScope;
 pub use crate::traffic::{
-    ClientPlan, Operation, Profile, TrafficPlan, WatchOf, WatchStart, WatcherPlan, Weights,
+    ClientPlan, GeneratedRequests, Operation, Profile, TrafficPlan, WatchOf, WatchStart,
+    WatcherPlan, Weights,
 };
 
 /// The major version of `plan.toml`. A newer major is rejected.

@@ -196,6 +196,7 @@ impl Scenario {
             file: file.into(),
             text: text.into(),
             origin: ScenarioOrigin::File,
+            generates_requests: plan.traffic.requests.is_some(),
         })
     }
 }

@@ -20,6 +20,8 @@ pub struct Scenario {
     pub file: String,
     pub text: String,
     pub origin: ScenarioOrigin,
+    /// Whether its traffic is a sequence of generated requests, which rules out steps and other clients.
+    pub generates_requests: bool,
 }
 
 impl Scenario {

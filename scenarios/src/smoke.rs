@@ -8,8 +8,10 @@ use crate::bugs::{self, Severity};
 use crate::recovery;
 use crate::storms::Storm;
 
-pub const CORE: [&str; 17] = [
+pub const CORE: [&str; 19] = [
     "steady",
+    "requests-alone",
+    "requests-cluster",
     "random-kills",
     "partitions",
     "defrag-crash",

@@ -38,6 +38,7 @@ mod effects;
 mod ended;
 mod fault_action;
 mod file;
+mod generated;
 pub mod go_trace;
 mod large;
 pub mod limits;
@@ -73,6 +74,7 @@ pub use ended::{
 };
 pub use fault_action::FaultAction;
 pub use file::{Folder, in_either_form, open, open_lines, read_text, text_of};
+pub use generated::{CoveredCases, ServedState, Stall, StallCause, StalledRequest};
 pub use large::{KeySpan, Modelled, Page, Preload, time_allowance};
 pub use locks::{LeaderKey, LockRequest, LockResponse};
 pub use losses::{Loss, MissingSync};
@@ -145,13 +147,15 @@ pub const SCHEMA_MAJOR: u32 = 1;
 /// * 1.18: a header's `leader_id`, `coverage.changed`, `facts.observed_rule`, the effect `stale_anchor`, the file change `forced_behind`,
 ///   `stale.ANCHOR` in the verdict's `options`, and the story's
 ///   `changed` and `stale`. `only_resembles` under `known`. The effect and the uncompared reason `suspended`, and `was_interrupted` in the record of crash states.
+///   `stall`, `served_state`, `covered_cases` and `twin.json`, which replace `evidence.json`.
 ///
 /// `plan.toml` has its own version. It has rounds from 1.5, `under_test` and `limits` from 1.7, `more_rounds` from 1.8,
 /// and crash states from 1.9. From 1.10 it has the event `writes`, `delay_threads`, `restore_options`,
 /// `cluster.member`, a request's `call` and `no_success_ms`, a client's `only`, a watcher's `user` and `stagger_ms`,
 /// and a store's `is_wrapper`. From 1.11, a `call` has its keys and values as text. From 1.12, `drawn` has `composed`.
 /// From 1.13 it has `clock` and `reuse_address`, from 1.14 `goroutine_budget`, from 1.15 the action
-/// `compare_members`, and from 1.16 a fault's `stage`, the action `disk_sync`, the condition `exited` and a store's `gates`.
+/// `compare_members`, and from 1.16 a fault's `stage`, the action `disk_sync`, the condition `exited`, a store's `gates`
+/// and `traffic.requests`.
 ///
 /// `results.json` has its own version too. It has `scope` and `comparison` from 1.1, `lines` and `related` from 1.2,
 /// `not_checked`, `allowance` and `by_design` from 1.3, and `strict_searches` from 1.4. From 1.5, a comparison has

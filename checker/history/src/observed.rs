@@ -7,6 +7,7 @@ use super::clients::ClientEvent;
 use super::crash_states::CrashStates;
 use super::effects::Effect;
 use super::ended::{NoExit, ProcessEvent};
+use super::generated::{CoveredCases, ServedState, Stall};
 use super::large::{Page, Preload};
 use super::machine::Exhaustion;
 use super::samples::{Expectation, Hang, HealthProbe, LogMatches, ResourceSample, SchedulerSample};
@@ -119,6 +120,9 @@ pub enum ObservationRecord {
         functions: Vec<String>,
     },
     Effect(Effect),
+    Stall(Stall),
+    ServedState(ServedState),
+    CoveredCases(CoveredCases),
 }
 
 /// One hold of a `delay_threads` step, or a time span in which an `arm` step held a thread. The latter has no function

@@ -28,10 +28,12 @@ use super::findings::Findings;
 use crate::history::words::{and, count, moment, ms};
 use crate::history::{
     Asked, EffectKind, ErrorOrigin, HangStage, MaintenanceRequest, ObservationRecord, Outcome,
-    Phase, ProcessEventKind, Purpose, Request, Response, time_allowance,
+    Phase, ProcessEventKind, Purpose, Request, Response, StallCause, StalledRequest,
+    time_allowance,
 };
+use crate::known::AFTER_MEMBERSHIP_CHANGE;
 use crate::run::{Class, OptionalRule, Run, class_of, error_text};
-use crate::verdict::{Finding, FindingKind};
+use crate::verdict::{Finding, FindingKind, Kind};
 
 /// The time that a cluster has to serve again after healing, unless its data is large.
 const LIMIT_NS: u64 = 30_000_000_000;
@@ -42,6 +44,7 @@ const SLACK_NS: u64 = 2_000_000_000;
 pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     let roster = run.judged_roster();
     add_hangs(run, findings);
+    add_stalls(run, findings);
     add_repeated_deadlocks(run, findings);
     super::request_kinds::add_violations(run, findings);
     if run.ends_unhealed() {
@@ -135,6 +138,45 @@ fn add_hangs(run: &Run<'_>, findings: &mut Findings) {
         let finding = Finding::new(title, vec![why.into()]);
         findings.add_violation(kind, finding.accusing(&[member]).seen(hang.at));
     }
+}
+
+/// Reports the generated requests that got no response, and the members that did not recover between them.
+fn add_stalls(run: &Run<'_>, findings: &mut Findings) {
+    for record in &run.recorded.observations.list {
+        let ObservationRecord::Stall(stall) = record else {
+            continue;
+        };
+        let (kind, title) = match &stall.cause {
+            StallCause::Request(request) => (
+                kind_of_stall(FindingKind::Hangs, request),
+                format!(
+                    "{} gets no response, although the members serve other requests",
+                    request.call
+                ),
+            ),
+            StallCause::AfterRequest(request) => (
+                kind_of_stall(FindingKind::Unserved, request),
+                format!("the cluster stops responding after {}", request.call),
+            ),
+            StallCause::Recovery(member) => (
+                Kind::new(FindingKind::Unserved),
+                format!("{member} does not serve after a restart"),
+            ),
+        };
+        findings.add_classified(Finding {
+            kind: Some(kind),
+            ..Finding::new(title, Vec::new()).seen(stall.at)
+        });
+    }
+}
+
+fn kind_of_stall(kind: FindingKind, request: &StalledRequest) -> Kind {
+    let mut kind = Kind::new(kind);
+    kind.request.clone_from(&request.call);
+    if request.follows_membership_change {
+        kind.options.push(AFTER_MEMBERSHIP_CHANGE.to_owned());
+    }
+    kind
 }
 
 fn add_repeated_deadlocks(run: &Run<'_>, findings: &mut Findings) {

@@ -70,6 +70,7 @@ pub use crate::run::LeftOut;
 pub(crate) use carry::{end_of_segment, payload};
 pub use dense::{Dense, Ordered};
 pub(crate) use dropped::{WHY as DROPPED_WRITE, add as add_dropped_write, has_stray_event};
+pub use explain::kind::of_range as range_options;
 pub use operation::OperationId;
 pub use position::{Observed, Position};
 pub(crate) use rounds::has_order_with;

@@ -107,6 +107,10 @@ impl Call {
         matches!(self, Self::LeaseKeepAlive | Self::Watch)
     }
 
+    pub fn is_unary(self) -> bool {
+        !self.is_client_streaming() && !self.descriptor().is_server_streaming()
+    }
+
     /// Whether the response stream stays open indefinitely.
     pub fn is_open_ended(self) -> bool {
         self.is_client_streaming() || self == Self::Observe

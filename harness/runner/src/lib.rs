@@ -39,6 +39,7 @@ pub mod dialect;
 pub mod judging;
 pub mod log_lines;
 pub mod nemesis;
+pub mod requests;
 pub mod run;
 pub mod sealer;
 pub mod subject;

@@ -7,4 +7,5 @@
 
 pub mod compare;
 pub mod hunter;
+mod reduce;
 pub mod triage;

@@ -397,6 +397,7 @@ fn in_archives() -> Vec<&'static str> {
         "plan.toml",
         "verdict.json",
         judging::EVIDENCE,
+        judging::TWIN,
         judging::WAL_ENTRIES,
         judging::TARGET,
         reports::KNOWN_FILE,

@@ -239,6 +239,20 @@ fn describe_members_alike(violation: &Violation<'_>) -> Option<String> {
     (!others.is_empty()).then(|| format!("The same was seen on {}.", and(others)))
 }
 
+/// How many cases the run's generated requests covered.
+pub(super) fn covered_cases(recorded: &Recorded<'_>) -> Option<String> {
+    let records = recorded.run.recorded.observations.list.iter();
+    let counts: Vec<_> = records
+        .filter_map(|record| match record {
+            checker::history::ObservationRecord::CoveredCases(cases) => {
+                Some(format!("{} of {} {}", cases.covered, cases.all, cases.what))
+            }
+            _ => None,
+        })
+        .collect();
+    (!counts.is_empty()).then(|| format!("The requests covered {}.", and(counts)))
+}
+
 fn describe_revisions(finding: &Finding) -> Option<String> {
     let (FindingKind::Revision, [own, usual], [_, ..]) = (
         finding.finding_kind()?,

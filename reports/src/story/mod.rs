@@ -233,6 +233,7 @@ impl Story {
         let sentences = sentences
             .into_iter()
             .flatten()
+            .chain(about::covered_cases(&recorded))
             .chain(about::alterations(&recorded));
         story.about = sentences.collect::<Vec<_>>().join(" ");
         story

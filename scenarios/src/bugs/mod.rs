@@ -130,6 +130,8 @@ pub struct Defect {
 pub enum AvoidedRequests {
     /// Transactions that contain both a write and a read that a member can reject.
     RejectableRead,
+    /// Requests that create a user with the name in the members' certificate.
+    MemberAsUser,
 }
 
 /// Reintroduces a bug by skipping a function call that its fix added.

@@ -256,8 +256,17 @@ fn traffic(plan: &Plan) -> Vec<String> {
         "there are no keys; name at least one prefix and one key",
     );
     flaw(
-        traffic.clients.is_empty() && !plan.has_survey(),
+        traffic.clients.is_empty() && !plan.has_survey() && traffic.requests.is_none(),
         "there are no clients; set traffic.clients to 1 or more",
+    );
+    let has_other_work = !traffic.clients.is_empty()
+        || !traffic.watchers.is_empty()
+        || traffic.preload_keys + traffic.preload_leases > 0
+        || !plan.steps.is_empty()
+        || plan.auth.is_some();
+    flaw(
+        traffic.requests.is_some() && has_other_work,
+        "generated requests bring their own client, data, users and faults; remove requests, or the clients, watchers, preload, steps and [auth]",
     );
     flaw(traffic.request_timeout_ms == 0, "the request timeout is 0");
     let known = all_members(plan);

@@ -62,11 +62,13 @@ impl StorePin {
 
     /// Whether the store is an etcd whose internals may differ from those of the releases that gauntlet knows.
     pub fn is_unknown_build(&self) -> bool {
-        let is_newer = self
-            .version
-            .parse()
-            .is_ok_and(|version| is_newer_than_known(&version));
-        self.kind == StoreKind::Etcd && (self.is_own_build() || is_newer)
+        self.kind == StoreKind::Etcd && self.is_own_build() || self.is_newer_than_known()
+    }
+
+    /// Whether the store is an etcd with a higher version than the releases that gauntlet knows of its branch.
+    pub fn is_newer_than_known(&self) -> bool {
+        let version = self.version.parse();
+        self.kind == StoreKind::Etcd && version.is_ok_and(|version| is_newer_than_known(&version))
     }
 
     /// The areas of the API in which the store must respond exactly as etcd does.

@@ -218,7 +218,19 @@ fn needed_by_parts(plan: &Plan) -> Vec<(Feature, &'static str)> {
     let is_optional = |feature| feature == Feature::EtcdLog && plan.cluster.crash_states > 0;
     let flags =
         flags.map(|(feature, flag)| (feature, flag, is_given(plan, flag) && !is_optional(feature)));
-    let all = parts.into_iter().chain(flags);
+    // The cases of other features are left out.
+    let for_requests = [
+        Feature::Txn,
+        Feature::TxnOptions,
+        Feature::Compact,
+        Feature::DeleteRange,
+        Feature::AllKeys,
+        Feature::EmptyStart,
+        Feature::Validation,
+    ];
+    let has_requests = plan.traffic.requests.is_some();
+    let for_requests = for_requests.map(|feature| (feature, "traffic.requests", has_requests));
+    let all = parts.into_iter().chain(flags).chain(for_requests);
     all.filter_map(|(feature, what, needed)| needed.then_some((feature, what)))
         .collect()
 }

@@ -38,11 +38,21 @@ pub struct TrafficPlan {
     /// Bytes of padding in each value.
     #[serde(default)]
     pub value_bytes: u32,
+    /// If set, one client sends these requests, and there are no other clients.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub requests: Option<GeneratedRequests>,
     /// The clients' mix of operations.
     pub profile: Profile,
     pub clients: Vec<ClientPlan>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub watchers: Vec<WatcherPlan>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum GeneratedRequests {
+    /// The cases that are derived from the API's descriptors.
+    Cover,
 }
 
 impl TrafficPlan {
@@ -140,15 +150,19 @@ pub(crate) fn read(
         let known = PROFILES.map(|name| (name, name));
         profile(field.word("profile", &known)?)
     });
+    let requests = f.word(
+        "requests",
+        "kind of requests",
+        &[("cover", GeneratedRequests::Cover)],
+    );
+    let usual_clients = if requests.is_some() {
+        Dist::Fixed(0)
+    } else {
+        Dist::Range(2, 4)
+    };
     let time_ms = f.millis("time", TIME, Dist::Range(2 * SECOND, 3 * SECOND));
     let request_timeout_ms = f.millis("request_timeout", 10 * MS..=HOUR, SECOND);
-    let clients = f.number(
-        "clients",
-        "clients_a_member",
-        COUNT,
-        0..=64,
-        Dist::Range(2, 4),
-    );
+    let clients = f.number("clients", "clients_a_member", COUNT, 0..=64, usual_clients);
     let rate = f.number("rate", "clients.*.rate", COUNT, 0..=100_000, 0) as u32;
     let preload_keys = f.number("preload", "preload_keys", COUNT, 0..=1_000_000, 0) as u32;
     let paddings = Dist::AnyOf([0, 64, 512].map(Dist::Fixed).into());
@@ -206,6 +220,7 @@ pub(crate) fn read(
         preload_leases,
         preload_listers,
         value_bytes,
+        requests,
         profile,
         clients,
         watchers,

@@ -64,6 +64,7 @@ const FILES: [(&[&str], Limit); 11] = [
             "verdict.json",
             "story.json",
             "evidence.json",
+            "twin.json",
             "test.json",
             "target.json",
             "wal.json",

@@ -80,12 +80,12 @@ pub(super) fn check(run: &Run<'_>, (): &(), findings: &mut Findings) {
     findings.finish(holds, &figures)
 }
 
-/// Whether the plan's last step that enables or disables auth disabled it.
+/// Whether the last step or generated request that enables or disables auth disabled it.
 fn is_switched_off(run: &Run<'_>) -> bool {
-    let nemesis = run
+    let planned = run
         .all_ops()
-        .filter(|op| op.purpose == Some(Purpose::Nemesis));
-    let mut changes = nemesis.filter_map(|op| match op.request {
+        .filter(|op| matches!(op.purpose, None | Some(Purpose::Nemesis)));
+    let mut changes = planned.filter_map(|op| match op.request {
         Request::Auth(AuthRequest::Enable) => Some(false),
         Request::Auth(AuthRequest::Disable) => Some(op.response().is_some()),
         _ => None,

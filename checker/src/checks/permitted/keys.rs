@@ -192,7 +192,8 @@ fn is_subject(context: &Context<'_>, op: &Op<'_>) -> bool {
         || op.user.is_some() || is_key_request(op.request) || context.guards_every_call;
     match op.purpose {
         _ if is_auth_call(op.request) || op.is_implied() || !context.is_defined(op) => false,
-        None => true,
+        // A client's certificate counts as a login even if it names no user, but gives access to no key.
+        None => op.user.is_some() || !context.has_certificate_users || is_key_request(op.request),
         Some(Purpose::AuthDenied) if op.user.is_some() => true,
         Some(_) => context.is_strict && context.knows_caller(op) && is_guarded(),
     }

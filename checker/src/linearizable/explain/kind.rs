@@ -167,7 +167,8 @@ fn set<const N: usize>(options: [(&'static str, bool); N]) -> Vec<&'static str> 
     set.map(|(name, _)| name).collect()
 }
 
-fn of_range(range: &RangeRequest) -> Vec<&'static str> {
+/// The options of a read, as signatures name them.
+pub fn of_range(range: &RangeRequest) -> Vec<&'static str> {
     let is_sorted = range.sort_target != SortTarget::Key;
     set([
         ("serializable", range.serializable),

@@ -2,7 +2,7 @@
 
 mod branch;
 mod evidence;
-mod kind;
+pub(super) mod kind;
 mod replay;
 
 use super::calls::NEVER;

@@ -51,12 +51,12 @@ impl Dialer {
     }
 
     /// A dialer for a member that gauntlet started.
-    pub(super) fn for_run(endpoint: &crate::rpc::Endpoint) -> anyhow::Result<Self> {
+    pub(super) fn for_run(endpoint: &crate::rpc::Endpoint, user: &str) -> anyhow::Result<Self> {
         let url = ClientUrl::parse(&endpoint.url(), Transport::Plaintext)?;
         let mut tls = None;
         if let Some(certificates) = &endpoint.tls {
             tls = Some((
-                Arc::new(tls::run_config(certificates)?).into(),
+                Arc::new(tls::run_config(certificates, user)?).into(),
                 server_name(&url)?,
             ));
         }

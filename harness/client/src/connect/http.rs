@@ -40,7 +40,15 @@ pub struct HttpClient {
 impl HttpClient {
     /// A client for a member of a run, with a time limit of 2 s. It presents root's certificate if members require one.
     pub fn new(endpoint: &Endpoint) -> anyhow::Result<Self> {
-        Ok(Self::with_dialer(Dialer::for_run(endpoint)?, RUN_TIMEOUT))
+        Self::of(endpoint, "root")
+    }
+
+    /// Like [`new`](Self::new), but presents `user`'s certificate.
+    pub fn of(endpoint: &Endpoint, user: &str) -> anyhow::Result<Self> {
+        Ok(Self::with_dialer(
+            Dialer::for_run(endpoint, user)?,
+            RUN_TIMEOUT,
+        ))
     }
 
     pub(super) fn with_dialer(dialer: Dialer, limit: Duration) -> Self {
@@ -75,11 +83,7 @@ impl HttpClient {
         path: &str,
         body: &str,
     ) -> anyhow::Result<hyper::Response<String>> {
-        let request = hyper::Request::builder()
-            .method(method)
-            .uri(path)
-            .header("host", self.dialer.authority())
-            .body(body.to_owned())?;
+        let request = self.request(method, path).body(body.to_owned())?;
         let idle = self.idle.lock().await.pop();
         // An idle connection fails if the member has restarted.
         if let Some(connection) = idle
@@ -87,11 +91,42 @@ impl HttpClient {
         {
             return Ok(response);
         }
+        self.exchange(self.connect().await?, request).await
+    }
+
+    /// Sends a POST request at most once, with no header but `headers` and `Host`. The caller limits the time.
+    pub async fn post(
+        &self,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: String,
+    ) -> anyhow::Result<hyper::Response<String>> {
+        let mut request = self.request("POST", path);
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        let request = request.body(body)?;
+        let idle = self.idle.lock().await.pop();
+        let connection = match idle.filter(|connection| !connection.is_closed()) {
+            Some(connection) => connection,
+            None => self.connect().await?,
+        };
+        self.exchange(connection, request).await
+    }
+
+    fn request(&self, method: &str, path: &str) -> hyper::http::request::Builder {
+        hyper::Request::builder()
+            .method(method)
+            .uri(path)
+            .header("host", self.dialer.authority())
+    }
+
+    async fn connect(&self) -> anyhow::Result<Connection> {
         let stream = TokioIo::new(self.dialer.dial("http/1.1").await?);
         let (connection, driver) = handshake(stream).await?;
         // The task exits when the connection and its response are dropped.
         tokio::spawn(driver);
-        self.exchange(connection, request).await
+        Ok(connection)
     }
 
     async fn exchange(
@@ -136,7 +171,7 @@ mod tests {
                 }
             }
         });
-        let dialer = Dialer::for_run(&Endpoint { address, tls: None }).unwrap();
+        let dialer = Dialer::for_run(&Endpoint { address, tls: None }, "").unwrap();
         let http = HttpClient::with_dialer(dialer, Duration::from_secs(60));
         for number in ["0", "0", "1"] {
             let response = http.get("/health").await.unwrap();

@@ -35,7 +35,7 @@ impl StalledConnection {
             (StallPoint::InRequest, tls) => (tls.clone(), HALF_REQUEST),
         };
         let address = endpoint.address.clone();
-        let dialer = Dialer::for_run(&Endpoint { address, tls })?;
+        let dialer = Dialer::for_run(&Endpoint { address, tls }, "root")?;
         let (mut stream, bytes) = match dialer.dial("http/1.1").await {
             // A listener that serves only gRPC may reject HTTP/1.1 in the handshake.
             Err(_) if point == StallPoint::InRequest => {

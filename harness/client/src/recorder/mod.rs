@@ -93,6 +93,7 @@ pub struct Recorder {
     segment_bytes: Arc<AtomicU64>,
     failure: watch::Sender<Option<String>>,
     abandoned: Arc<AtomicBool>,
+    omits_own_requests: Arc<AtomicBool>,
     secrets: Arc<OnceLock<Arc<Secrets>>>,
     observer: Arc<OnceLock<Arc<dyn HistoryObserver>>>,
     translator: Arc<OnceLock<Translator>>,
@@ -140,6 +141,7 @@ impl Recorder {
             segment_bytes,
             failure,
             abandoned,
+            omits_own_requests: Arc::default(),
             secrets: Arc::default(),
             observer: Arc::default(),
             translator: Arc::default(),
@@ -388,6 +390,12 @@ impl Recorder {
         self.observe(ObservationRecord::Effect(effect)).await
     }
 
+    /// Stops recording the harness's own requests. After a write that the history cannot represent, no recorded request
+    /// would explain their responses.
+    pub fn omit_own_requests(&self) {
+        self.omits_own_requests.store(true, Ordering::Relaxed);
+    }
+
     /// Returns the ID for one of the harness's own requests, to which other records can refer.
     pub fn reserve_id(&self) -> u64 {
         self.observations.fetch_add(1, Ordering::Relaxed)
@@ -422,6 +430,9 @@ impl Recorder {
     where
         F: AsyncFnOnce(&Request) -> Outcome,
     {
+        if self.omits_own_requests.load(Ordering::Relaxed) {
+            return Ok(self.translate(call(&request).await));
+        }
         let at = self.clock.now();
         let mut redacted = request.clone();
         if let Some(secrets) = self.secrets.get() {

@@ -13,6 +13,7 @@ pub mod selftest;
 pub mod shard;
 pub mod suite;
 pub mod upload;
+pub mod withheld;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};

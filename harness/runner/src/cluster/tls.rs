@@ -41,6 +41,9 @@ const KEYS: [&str; 6] = [
 const CRL: &str = "crl";
 const REVOKED_SERIAL: u64 = 1;
 
+/// The common name in the members' certificate.
+pub(crate) const MEMBER_NAME: &str = "gauntlet member";
+
 const CA_FILE: &str = "ca.pem";
 const CERT_FILE: &str = "member.pem";
 
@@ -97,7 +100,7 @@ pub(super) fn make(
     let mut member = CertificateParams::new(names)?;
     member
         .distinguished_name
-        .push(DnType::CommonName, "gauntlet member");
+        .push(DnType::CommonName, MEMBER_NAME);
     member.extended_key_usages = vec![
         ExtendedKeyUsagePurpose::ServerAuth,
         ExtendedKeyUsagePurpose::ClientAuth,

@@ -7,11 +7,9 @@ use checker::history::ObservationRecord;
 use checker::run::{About, Conformance, Recorded};
 use failpoints::disk::Effect;
 use failpoints::trace::Act;
-use scenarios::bugs::is_newer_than_known;
 use scenarios::plan::{Action, Omission, Plan, StoreKind, StorePin};
 use scenarios::stores::flags::FEATURE_GATES;
 use scenarios::stores::{Feature, lacks};
-use semver::Version;
 
 pub(super) fn of(plan: &Plan) -> Conformance {
     let mut conformance = Conformance {
@@ -23,7 +21,7 @@ pub(super) fn of(plan: &Plan) -> Conformance {
     }
     conformance.is_newer_build = std::iter::once(&plan.store)
         .chain(&plan.swaps)
-        .any(is_newer_build);
+        .any(StorePin::is_newer_than_known);
     conformance.is_hunt = plan.is_hunt();
     conformance.has_own_command = plan.may_have_other_flags();
     conformance.flags = default_gates(plan);
@@ -63,11 +61,6 @@ fn default_gates(plan: &Plan) -> Vec<String> {
         .collect()
 }
 
-fn is_newer_build(store: &StorePin) -> bool {
-    store.kind == StoreKind::Etcd
-        && Version::parse(&store.version).is_ok_and(|version| is_newer_than_known(&version))
-}
-
 /// Selects the flags that reach the members.
 fn passed_flags<'a>(plan: &Plan, flags: impl Iterator<Item = &'a String>) -> Vec<String> {
     let command = plan.store.spec.strip_prefix("cmd:");
@@ -87,7 +80,8 @@ pub(super) fn about(plan: &Plan, recorded: &Recorded) -> About {
         no_hashes: lacks(plan, Feature::HashKv),
         steps: plan.steps.len(),
         rounds: plan.rounds.clone(),
-        undisturbed: plan.steps.iter().all(|step| step.action.about().quiet),
+        undisturbed: !plan.has_generated_requests()
+            && plan.steps.iter().all(|step| step.action.about().quiet),
         flips: flips(plan),
         undelaying: undelaying(plan, recorded),
         clients: !plan.traffic.clients.is_empty(),

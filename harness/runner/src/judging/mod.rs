@@ -19,6 +19,7 @@
 //! ```
 
 pub(crate) mod command;
+mod comparisons;
 mod conformance;
 pub mod expiry;
 mod known_bugs;
@@ -52,6 +53,8 @@ use scenarios::plan::Plan;
 use serde::de::DeserializeOwned;
 use tracing::debug;
 
+use self::comparisons::Evidence;
+pub use self::comparisons::{EVIDENCE, TWIN};
 pub use self::known_file::use_known_file;
 pub(crate) use self::member_files::{blocked_functions, member_dirs};
 pub use self::results::Judged;
@@ -112,7 +115,8 @@ impl<'a> StoredRun<'a> {
         if let Some(areas) = self.areas {
             run.conformance.areas = areas.to_vec();
         }
-        let own = judge_segment(&self.segment, &mut run, seen_in(self.folder)?);
+        let seen = comparisons::find_violations(&run, self.folder)?;
+        let own = judge_segment(&self.segment, &mut run, seen);
         let judgement = checker::segments::conclude(&run, own);
         Judged::new(self, run, judgement)
     }
@@ -200,16 +204,6 @@ pub fn render_report(
 /// The step limit of the linearizability search for a hunt session.
 const HUNT_STEPS_MAX: u64 = 300_000;
 
-/// Violations that `gauntlet hunt` found through its own comparisons, and that the checker cannot derive from the
-/// records.
-pub type Evidence = Vec<(Guarantee, Finding)>;
-
-pub const EVIDENCE: &str = "evidence.json";
-
-fn seen_in(folder: Folder<'_>) -> anyhow::Result<Evidence> {
-    Ok(read_optional_json(folder, EVIDENCE)?.unwrap_or_default())
-}
-
 /// `None` if the run has no file of this name.
 fn read_optional_json<T: DeserializeOwned>(
     folder: Folder<'_>,
@@ -244,7 +238,6 @@ fn judge_segment<'a>(segment: &'a Segment, run: &mut Run<'a>, seen: Evidence) ->
 fn judge_records(segment: &Segment, run: &mut Run<'_>, seen: Evidence) -> Judgement {
     let plan = &segment.plan;
     run.about.releases = known_bugs::member_releases(plan, run);
-    let seen = expiry::without_expiry_effects(run, seen);
     let usual = linearizable::Options::default();
     let steps_max = if plan.is_hunt() {
         // Hunt sequences are short. A longer search means a store so broken that other checks report it too.

@@ -66,7 +66,6 @@ use std::time::Duration;
 pub(crate) use self::expectations::custom_call::check_calls;
 pub(crate) use self::faults::clients::ClientControl;
 pub use self::faults::clients::{ClientActivity, ClientUsage};
-pub use self::faults::processes::{kill, pause};
 pub use self::walker::requested::FaultReceipt;
 pub(crate) use self::walker::schedule::Schedule;
 pub use self::walker::{Nemesis, Tally};

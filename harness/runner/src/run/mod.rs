@@ -19,7 +19,7 @@ mod search_status;
 mod stored_revisions;
 mod suspensions;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -48,6 +48,7 @@ use crate::cluster::{self, Cluster, Program, ReachProbe, SERVICES_DIR, free_byte
 use crate::crash::{self, Focus};
 use crate::judging::{StoredRun, sealed};
 use crate::nemesis::Tally;
+use crate::requests::sequence::CERTIFICATES;
 use crate::run::progress::Progress;
 use crate::system::capacity::MEMBER_BYTES;
 use crate::system::deadline::{self, Deadline};
@@ -328,7 +329,7 @@ fn cluster_options(plan: &Plan, options: &RunOptions, dir: &Path) -> cluster::Op
                 .steps
                 .iter()
                 .any(|step| matches!(step.action, Action::Gofail { .. })),
-        auth: plan.auth.is_some(),
+        auth: plan.auth.is_some() || plan.has_generated_requests(),
         users: certificate_users(plan),
         dir: dir.to_owned(),
         first_port: options.first_port,
@@ -402,7 +403,11 @@ fn certificate_users(plan: &Plan) -> Vec<String> {
         .iter()
         .flat_map(|auth| &auth.users)
         .map(|user| user.name.clone());
-    users.chain(["root".into(), String::new()]).collect()
+    let mut users: BTreeSet<_> = users.chain(["root".into(), String::new()]).collect();
+    if plan.has_generated_requests() {
+        users.extend(CERTIFICATES.map(str::to_owned));
+    }
+    users.into_iter().collect()
 }
 
 fn require_space(out: &Path, members: u32) -> anyhow::Result<()> {

@@ -1,4 +1,4 @@
-//! The order of a run: setup, traffic with faults, and wind-down. `run` and `test` differ only in their [`Workload`].
+//! The order of a run: setup, traffic with faults, and wind-down. `run`, `test` and `hunt` differ only in their [`Workload`].
 //!
 //! * Each named component of a plan has its own ChaCha20 stream, so that a new random choice in one does not shift
 //!   another. A plan has both a fault's failpoint and its function, and `cluster::binding` chooses for each binary.
@@ -66,6 +66,8 @@ pub(crate) enum TrafficEnd {
     Decided(EarlyEnd),
     /// A sealed segment of a long run has a violation.
     SegmentFailed,
+    /// The clients may have left the cluster unusable, so there is no wind-down.
+    Final,
 }
 
 /// Takes a run through its phases. Returns the tally of the steps that precede the traffic.
@@ -87,8 +89,9 @@ pub(crate) async fn conduct(
 
     progress.now("traffic");
     wind_down::enter(admin, Phase::Traffic).await?;
-    // A survey's metrics must not depend on when snapshots arrive.
-    let compares_snapshots = !plan.has_survey() && !admin.cluster().host().is_shared();
+    // A survey's metrics must not depend on when snapshots arrive. Generated requests may lock the harness out.
+    let compares_snapshots =
+        !plan.has_survey() && !plan.has_generated_requests() && !admin.cluster().host().is_shared();
     let end = tokio::select! {
         end = Box::pin(workload.run(&live)) => end?,
         never = Box::pin(comparison::snapshots::watch(admin)), if compares_snapshots => match never {},
@@ -108,6 +111,7 @@ pub(crate) async fn conduct(
             wind_down::enter(admin, Phase::Stop).await?;
         }
         TrafficEnd::SegmentFailed => abandon(&live).await,
+        TrafficEnd::Final => wind_down::enter(admin, Phase::Stop).await?,
     }
     Ok(tally)
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use checker::history::{FaultAction, FaultPhase};
 use futures_util::future::BoxFuture;
-use scenarios::plan::{Action, Plan};
+use scenarios::plan::{Action, GeneratedRequests, Plan};
 use tokio::sync::watch;
 
 use super::decided::EarlyEnd;
@@ -16,6 +16,7 @@ use super::phases::{LiveRun, TrafficEnd, Workload, conduct};
 use super::progress::Progress;
 use crate::crash::Focus;
 use crate::nemesis::{ClientControl, Nemesis, Schedule, Tally};
+use crate::requests::cover;
 use crate::sealer::Sealer;
 use crate::workload::admin::Admin;
 use crate::workload::traffic::{BudgetPace, Cleanup, ClientPool, Gate, Shared};
@@ -32,6 +33,9 @@ pub async fn phases(
     progress: &Progress,
 ) -> anyhow::Result<Tally> {
     let plan = &plan.rewound();
+    if let Some(GeneratedRequests::Cover) = plan.traffic.requests {
+        return cover::run(plan, admin, progress).await;
+    }
     let phases = conduct_planned(plan, admin, focus, progress);
     Ok(unless_store_fails(admin, plan, phases)
         .await?

@@ -26,7 +26,7 @@ use crate::system::output::OutputKind;
 pub const SUMMARY: &str = "summary.json";
 
 /// Everything that gauntlet puts at the top of a run directory.
-const CONTENTS: [&str; 27] = [
+const CONTENTS: [&str; 28] = [
     crate::crash::KEPT_STATE,
     reports::KNOWN_FILE,
     segments::SEGMENTS_DIR,
@@ -51,6 +51,7 @@ const CONTENTS: [&str; 27] = [
     "story.json",
     "test.json",
     "tls",
+    "twin.json",
     "verdict.json",
     "wal.json",
     "witness.txt",

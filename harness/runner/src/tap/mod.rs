@@ -24,7 +24,7 @@ mod calls;
 mod cluster_changes;
 mod connection;
 pub mod drive;
-mod gateway;
+pub(crate) mod gateway;
 mod grpc;
 mod hpack;
 mod http2;

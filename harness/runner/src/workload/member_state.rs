@@ -1,7 +1,7 @@
 //! The state that a member serves: its parts, the requests that read them, and the differences between two states.
 //!
-//! Crash states and hunts compare a [`MemberState`] in memory. Each sends the requests in its own way, and keeps only
-//! the fields that it may compare. A run only records the responses, and the checker compares them.
+//! Crash states and hunts compare a [`MemberState`]. Each sends the requests in its own way, and keeps only the fields
+//! that it may compare. Other runs only record the responses, and the checker compares them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -182,6 +182,16 @@ pub struct Difference {
 impl MemberState {
     pub fn insert(&mut self, part: Part, compared: Value) {
         self.0.insert(part, compared);
+    }
+
+    /// The parts as a JSON list of pairs.
+    pub(crate) fn to_pairs(&self) -> Value {
+        self.0.iter().map(|pair| serde_json::json!(pair)).collect()
+    }
+
+    pub(crate) fn from_pairs(pairs: &Value) -> serde_json::Result<Self> {
+        let pairs = Vec::<(Part, Value)>::deserialize(pairs)?;
+        Ok(Self(pairs.into_iter().collect()))
     }
 
     pub fn get(&self, part: &Part) -> Option<&Value> {

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use crate::hunter::sequence::{Sequence, Setup};
 use crate::hunter::session::HuntRunner;
-use crate::hunter::withheld::PrivateDirs;
 use install::FlagSet;
 use runner::campaign::suite::no_scenario_for_bug;
+use runner::campaign::withheld::PrivateDirs;
 use runner::campaign::{Cell, PreparedRun, planting};
 use runner::cluster::Template;
+use runner::requests::sequence::{Sequence, Setup};
 use runner::subject::{SHRINK_LEFT_OUT, Subject};
 use scenarios::Scenario;
 use scenarios::plan::{Omission, StoreKind};

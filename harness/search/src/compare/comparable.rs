@@ -15,9 +15,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::hunter::sequence::Sequence;
 use checker::history::words::count;
 use reports::suite::comparison::DifferenceKind;
+use runner::requests::sequence::Sequence;
 
 use crate::compare::builds::{BASE, BUILD_NAMES, NEW};
 use crate::compare::harm::is_fault_in_any_release;

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use crate::hunter::sequence::Sequence;
 use crate::hunter::transcript::Transcript;
 use checker::history::{CrashWindow, Loss, MissingSync};
 use checker::verdict::Guarantee;
@@ -11,6 +10,7 @@ use failpoints::disk::Metadata;
 use runner::campaign::resolution::WITHOUT_DELAYS;
 use runner::campaign::{PreparedRun, runtime};
 use runner::crash::{Focus, KeptResult};
+use runner::requests::sequence::Sequence;
 use runner::run::progress::Progress;
 use runner::run::{Controls, Interrupted, restart_kept};
 use runner::system::console::causes;

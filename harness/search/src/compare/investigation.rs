@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::hunter::withheld;
 use checker::known::Failure;
 use reports::quoted;
 use reports::suite::comparison::{Difference, DifferenceKind, Effect, Status};
+use runner::campaign::withheld;
 use runner::judging;
 use runner::system::output::write_own;
 

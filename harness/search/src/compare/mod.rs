@@ -46,14 +46,14 @@ use std::cell::RefCell;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use crate::hunter::sequence::Sequence;
-use crate::hunter::withheld::PrivateDirs;
 use failpoints::process::ProcessorMeter;
 use reports::suite::Problem;
 use reports::suite::comparison::{Comparison, Difference};
 use runner::campaign::running::Running;
 use runner::campaign::shard::Shard;
+use runner::campaign::withheld::PrivateDirs;
 use runner::campaign::{self, Jobs};
+use runner::requests::sequence::Sequence;
 use runner::run::{Controls, Interrupted};
 use runner::subject::Subject;
 use runner::system::deadline;
@@ -212,6 +212,26 @@ fn execute(job: &Job, builds: &Builds<'_>) -> anyhow::Result<Observation> {
         processor_time: meter.total(),
         ..observation?
     })
+}
+
+/// A scenario's covering requests for one member, without the triggers of the base's known bugs. `None` if a build
+/// cannot run the scenario.
+pub fn covering_sequence(
+    scenario: &Scenario,
+    builds: &[Subject; 2],
+    seed: u64,
+    out: &Path,
+) -> anyhow::Result<Option<Sequence>> {
+    let [_, base] = builds::equalize(builds.clone())?;
+    let mut cell = campaign::Cell::new(scenario, &base, seed, out);
+    cell.overrides.members = Some(1);
+    let run = cell.prepare()?;
+    if !run.missing.is_empty() {
+        return Ok(None);
+    }
+    Ok(Some(
+        runner::requests::cover::Cover::of(&run.plan)?.sequence,
+    ))
 }
 
 /// Removes the dangling links and the empty directories that deleted runs leave behind.

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::hunter::sequence::Sequence;
 use crate::hunter::transcript::ResponseDifference;
 use checker::history::words::count;
 use checker::measure::Unit;
 use checker::verdict::Guarantee;
 use reports::suite::comparison::record::RecordedFailure;
 use reports::suite::comparison::{DifferenceKind, Effect};
+use runner::requests::sequence::Sequence;
 use serde_json::Value;
 
 use crate::compare::builds::{BASE, BUILD_NAMES, NEW};

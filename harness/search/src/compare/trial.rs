@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use crate::hunter::sequence::Sequence;
 use runner::campaign::PreparedRun;
+use runner::requests::sequence::Sequence;
 use runner::system::console::causes;
 use scenarios::Scenario;
 use scenarios::plan::{Action, Plan};

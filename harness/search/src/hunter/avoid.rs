@@ -4,15 +4,11 @@ use std::sync::LazyLock;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use checker::history::Request;
-use checker::known::writes_with_rejectable_read;
 use client::calls::Call;
-use client::rpc::recorded;
-use scenarios::bugs::AvoidedRequests;
 use serde_json::{Value, json};
 
 use crate::hunter::draw;
-use crate::hunter::sequence::{Line, LineAction, Placeholders, Sequence, Setup};
+use runner::requests::sequence::{Line, LineAction, Sequence, Setup};
 
 /// A shrunk sequence of at most this many requests and faults is assumed to trigger only one bug.
 pub(crate) const FEW: usize = 4;
@@ -70,34 +66,6 @@ impl RequestShape {
     pub(crate) fn is_common(&self) -> bool {
         self.share() >= COMMON_PERCENT
     }
-}
-
-/// Whether a request is of the kind `avoided`, which hunts do not send because it triggers a known bug.
-pub(crate) fn is_among(line: &Line, avoided: AvoidedRequests) -> bool {
-    match avoided {
-        AvoidedRequests::RejectableRead => match recorded_txn(line) {
-            Some(txn) => writes_with_rejectable_read(&txn, line.user.is_some()),
-            None => is_unattributable(line, avoided),
-        },
-    }
-}
-
-/// Whether a request may be of the kind `avoided`, but cannot be recorded in the history. If it triggered the known
-/// bug, the finding would be mistaken for a new one.
-pub(crate) fn is_unattributable(line: &Line, avoided: AvoidedRequests) -> bool {
-    match avoided {
-        AvoidedRequests::RejectableRead => {
-            line.is_call(Call::Txn)
-                && recorded_txn(line).is_none()
-                && line.has_field("requestRange")
-        }
-    }
-}
-
-fn recorded_txn(line: &Line) -> Option<Request> {
-    let call = line.call().filter(|call| *call == Call::Txn)?;
-    let message = call.encode(&Placeholders::any().fill(&line.request)).ok()?;
-    recorded::request(call, &message)
 }
 
 /// The likely trigger in a shrunk sequence: its rarest request, or the last one on a tie.
@@ -216,26 +184,6 @@ mod tests {
             Call::Put,
             json!({"key": "AA==", "lease": "101"})
         )));
-    }
-
-    #[test]
-    fn a_rejectable_read_is_avoided_only_beside_a_write() {
-        let write = json!({"requestTxn": {"failure": [{"requestPut": {"key": "YQ=="}}]}});
-        let read = |revision| json!({"requestRange": {"key": "YQ==", "revision": revision}});
-        for (operations, user, is_avoided) in [
-            (json!([read("$compacted-1"), write]), None, true),
-            (json!([read("0"), write]), None, false),
-            (json!([read("0"), write]), Some("bob"), true),
-            (json!([read("7")]), None, false),
-        ] {
-            let mut line = Line::new(Call::Txn, json!({"success": operations}));
-            line.user = user.map(Into::into);
-            assert_eq!(
-                is_among(&line, AvoidedRequests::RejectableRead),
-                is_avoided,
-                "{line:?}"
-            );
-        }
     }
 
     #[test]

@@ -8,9 +8,9 @@ use scenarios::plan::StorePin;
 use serde::{Deserialize, Serialize};
 
 use crate::hunter::markdown::escape_controls;
-use crate::hunter::sequence::Sequence;
 use crate::hunter::sign::Sighting;
 use crate::hunter::symptom;
+use runner::requests::sequence::Sequence;
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reproducer {
@@ -19,7 +19,7 @@ pub enum Reproducer {
     Scenario(String),
 }
 
-pub(crate) const REQUESTS: &str = "requests.jsonl";
+pub(crate) use runner::requests::sequence::REQUESTS;
 pub(crate) const SCENARIO: &str = "scenario.toml";
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -14,16 +14,16 @@ use runner::system::console::short_path;
 use runner::system::output::{if_readable, write_own};
 use scenarios::plan::Plan;
 use sha2::{Digest as _, Sha256};
-use walkdir::WalkDir;
 
 use crate::hunter::avoid::{FEW, have_one_cause};
 use crate::hunter::find::{HuntFinding, REQUESTS, Reproducer, SCENARIO};
 use crate::hunter::launch::Launch;
 use crate::hunter::page::page;
 use crate::hunter::script::PROTOSET;
-use crate::hunter::sequence::Sequence;
 use crate::hunter::symptom::Symptom;
 use crate::hunter::withheld::{WithheldFindings, must_withhold};
+use runner::campaign::withheld::link_all;
+use runner::requests::sequence::Sequence;
 
 const FIND: &str = "find.json";
 
@@ -286,26 +286,11 @@ fn remove_files(dir: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Copies a directory, using hard links if possible: several findings can share one run.
-pub(crate) fn link_all(from: &Path, to: &Path) -> std::io::Result<()> {
-    for entry in WalkDir::new(from) {
-        let entry = entry?;
-        let from = entry.path();
-        let to = to.join(entry.relative_path());
-        if entry.file_type().is_dir() {
-            fs::create_dir(to)?;
-        } else {
-            fs::hard_link(from, &to).or_else(|_| fs::copy(from, &to).map(drop))?;
-        }
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::hunter::find::ReproductionRate;
-    use crate::hunter::sequence::{Line, Setup};
+    use runner::requests::sequence::{Line, Setup};
 
     #[test]
     fn long_reproducer_with_eight_clients_is_superseded_by_one_with_a_single_client() {

@@ -18,11 +18,11 @@ use scenarios::bugs::NEWEST;
 use crate::hunter::avoid::FEW;
 use crate::hunter::find::{Reproducer, ReproductionRate};
 use crate::hunter::finds::StoredFinding;
-use crate::hunter::sequence::Sequence;
 use crate::hunter::session::{HuntRunner, Session};
 use crate::hunter::shrink::shrink_reliably;
 use crate::hunter::symptom;
 use crate::hunter::worker::run_session;
+use runner::requests::sequence::Sequence;
 
 /// Time limits for shrinking one finding. A known bug gets less time: shrinking only has to identify the request that
 /// later sessions should avoid.

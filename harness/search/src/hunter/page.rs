@@ -13,9 +13,9 @@ use crate::hunter::launch::Launch;
 use crate::hunter::markdown;
 use crate::hunter::markdown::{bug_names, escape_controls, text_block};
 use crate::hunter::script::{FIND_CRASH, script};
-use crate::hunter::sequence::{Fault, Line, Sequence, Twin};
-use crate::hunter::state;
-use crate::hunter::twin::Responses;
+use runner::requests::sequence::{Fault, Line, Sequence, Twin};
+use runner::requests::state;
+use runner::requests::twin::Responses;
 
 pub(crate) const RUN_WITH_CURL: &str = "Run this with bash, with `etcd` and `curl` on the path.";
 pub(crate) const GUARANTEES: &str = "https://etcd.io/docs/latest/learning/api_guarantees/";
@@ -272,7 +272,7 @@ mod tests {
             ..HuntFinding::default()
         };
         let sequence = Sequence {
-            setup: crate::hunter::sequence::Setup::of(1, 1),
+            setup: runner::requests::sequence::Setup::of(1, 1),
             lines: vec![Line::new(Call::Put, serde_json::json!({"key": "YQ=="}))],
         };
         let page = page(&finding, &Reproducer::Requests(sequence), "", None);

@@ -36,9 +36,10 @@ use crate::hunter::progress::Progress;
 use crate::hunter::session::{HuntRunner, Session};
 use crate::hunter::shares::Shares;
 use crate::hunter::sign::Sighting;
-use crate::hunter::withheld::{PrivateDirs, WithheldFindings};
+use crate::hunter::withheld::WithheldFindings;
 use crate::hunter::worker::{Avoided, FIXED_SEED, run_session};
 use crate::hunter::{places, worker};
+use runner::campaign::withheld::PrivateDirs;
 
 /// Extra time for shrinking new findings after the hunt's time is up.
 const GRACE_PERIOD: Duration = Duration::from_secs(15);

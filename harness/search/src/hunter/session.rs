@@ -11,27 +11,25 @@ use checker::verdict::{Exit, Verdict};
 use failpoints::process::Temporary;
 use runner::cluster::launcher::launcher;
 use runner::judging;
-use runner::judging::EVIDENCE;
+use runner::judging::TWIN;
 use runner::run::progress::Progress;
 use runner::run::{
     Controls, Driven, Interrupted, Outcome, RunOptions, StoreFailed, record, run_dir,
-    unless_store_fails,
 };
 use runner::subject;
 use runner::subject::Subject;
 use runner::workload::admin::Admin;
-use scenarios::plan::{AuthPlan, Plan, PlanOrigin, Planted, StoreKind};
+use scenarios::plan::{Plan, PlanOrigin, Planted, StoreKind};
 use scenarios::{Overrides, Scenario};
 
-pub(crate) use crate::hunter::client::Tally;
-use crate::hunter::client::lock;
 use crate::hunter::find::{REQUESTS, Reproducer};
-use crate::hunter::playing::{CheckMode, LiveSession, SessionEnd};
-use crate::hunter::sequence::{Fault, Line, Sequence, Setup, Twin};
 use crate::hunter::sign::Sighting;
-use crate::hunter::support::{PREFIX, Support};
-use crate::hunter::twin::{Responses, TwinResponse};
 use runner::judging::expiry::SHORT_TTL;
+pub(crate) use runner::requests::Tally;
+use runner::requests::sequence::{CERTIFICATE_FLAGS, Fault, Line, Sequence, Setup, Twin};
+use runner::requests::support::{PREFIX, Support};
+use runner::requests::twin::{Responses, TwinRecord, TwinResponse};
+use runner::requests::{CheckMode, SessionEnd, send_sequence};
 
 /// The base scenario of every session. Its cluster settings are overridden.
 const PLAN: &str = r#"
@@ -63,7 +61,7 @@ pub struct Session {
     pub(crate) by: Reproducer,
     /// The distinct violations, including those that are intended behaviour of etcd.
     pub seen: Vec<Sighting>,
-    /// Empty unless a sequence was sent.
+    /// Empty unless a sequence was sent. Its lines are in `by`.
     pub(crate) end: SessionEnd,
     /// The `--store` value of the sequence's second store, if this is that store's run.
     pub(crate) other_store: Option<String>,
@@ -118,12 +116,9 @@ impl Session {
         self.outcome.remove()
     }
 
-    /// Judges the run of a sequence, and stores the sequence with it.
+    /// Judges the run of a sequence.
     fn judge(&mut self, plan: &Plan) -> anyhow::Result<()> {
         let dir = self.dir()?.to_owned();
-        if !self.end.evidence.is_empty() {
-            std::fs::write(dir.join(EVIDENCE), serde_json::to_vec(&self.end.evidence)?)?;
-        }
         let judgement = judging::judgement(&dir)?;
         self.seen = Sighting::of_run(&dir, &judgement)?;
         self.outcome = if self.findings().next().is_some() {
@@ -132,7 +127,6 @@ impl Session {
             Outcome::of(plan)
         };
         if let Reproducer::Requests(sent) = &self.by {
-            std::fs::write(dir.join(REQUESTS), sent.text())?;
             self.outcome.ops = sent.lines.len() as u64;
         }
         self.outcome.dir = Some(dir);
@@ -303,17 +297,23 @@ impl HuntRunner {
             && sequence
                 .lines
                 .iter()
-                .all(crate::hunter::twin::is_repeatable);
+                .all(runner::requests::twin::is_repeatable);
         first.update_verdict();
-        if let Some((number, found)) =
-            twin.difference(&sequence.lines, &first.end.responses, &responses)
-        {
+        let record = TwinRecord::new(
+            twin.clone(),
+            sequence.lines.clone(),
+            std::mem::take(&mut first.end.responses),
+            responses,
+        );
+        if let Some((number, _)) = record.difference() {
+            let dir = first.dir()?.to_owned();
             if first.seen.is_empty()
                 && let Reproducer::Requests(sent) = &mut first.by
             {
                 sent.lines.truncate(number + 1);
+                std::fs::write(dir.join(REQUESTS), sent.text())?;
             }
-            first.end.evidence.push(found);
+            std::fs::write(dir.join(TWIN), serde_json::to_vec(&record)?)?;
             first.judge(&self.plan(sequence, seed)?)?;
         }
         Ok(first)
@@ -328,29 +328,24 @@ impl HuntRunner {
         let sequence = &mut sequence.clone();
         self.add_etcd_args(&mut sequence.setup);
         let plan = self.plan(sequence, seed)?;
-        let mut sent = Vec::new();
+        let support = self.support(&sequence.setup);
+        let progress = Progress::new("", true);
+        let mut ended = SessionEnd::default();
         let phases = async |admin: &Admin| {
-            let session =
-                LiveSession::new(admin, &plan, sequence, mode, self.support(&sequence.setup))?;
-            let shared = session.shared.clone();
-            let ended =
-                unless_store_fails(admin, &plan, Box::pin(session.play(&plan, sequence))).await;
-            sent = std::mem::take(&mut *lock(&shared.sent));
-            ended
+            ended = send_sequence(&plan, admin, &progress, sequence, mode, support).await?;
+            Ok(ended.store_failure.take().map_or(Ok(()), Err))
         };
         let driven = self.record(&plan, phases)?;
         let dir = driven.dir.clone();
-        let (ended, failure) = match driven.or_store_failed(&self.options()) {
-            Ok(driven) => (driven.result, None),
-            Err(error) if error.is::<StoreFailed>() => (SessionEnd::default(), Some(error)),
+        let failure = match driven.or_store_failed(&self.options()) {
+            Ok(_) => None,
+            Err(error) if error.is::<StoreFailed>() => Some(error),
             Err(error) => return Err(error),
         };
-        let lines = sent.iter().map(|at| sequence.lines[*at].clone());
-        let mut sent = Sequence {
-            lines: lines.collect(),
+        let sent = Sequence {
+            lines: std::mem::take(&mut ended.sent),
             setup: sequence.setup.clone(),
         };
-        sent.drop_absent();
         let mut played = Session {
             end: ended,
             ..Session::unjudged(Reproducer::Requests(sent), dir)
@@ -420,6 +415,12 @@ impl HuntRunner {
             _ => (20, 200),
         };
         plan.cluster.flags.clone_from(&sequence.setup.flags);
+        if sequence.setup.certificates {
+            plan.cluster.tls = true;
+            plan.cluster
+                .flags
+                .extend(CERTIFICATE_FLAGS.map(str::to_owned));
+        }
         let mut faults = sequence.lines.iter().map(Line::fault);
         plan.cluster.peer_proxies = faults.any(|fault| fault == Some(Fault::Cut));
         if let Some(count) = sequence.setup.snapshot_count {
@@ -438,8 +439,6 @@ impl HuntRunner {
         }
         // Members' heaps are small, and collecting garbage less often saves a seventh of a session's CPU time.
         plan.cluster.env = vec!["GOGC=400".into()];
-        // With an auth plan, members use a cheap password hash.
-        plan.auth = Some(AuthPlan { users: Vec::new() });
         plan.planted.clone_from(&self.planted);
         let subjects = std::iter::once(&self.subject).chain(mixed);
         let programs = subjects.map(|subject| &subject.program);

@@ -1,13 +1,13 @@
 //! Reduces a sequence to the requests and fields that are needed to reproduce a finding.
 
-use std::collections::HashSet;
-use std::hash::BuildHasher as _;
 use std::time::Instant;
 
 use client::calls::{Call, GrpcService};
 use serde_json::{Value, json};
 
-use crate::hunter::sequence::{Fault, Line, LineAction, OPERATIONS, Sequence, Setup};
+use runner::requests::sequence::{Fault, Line, LineAction, OPERATIONS, Sequence, Setup};
+
+use crate::reduce::{Accepts, Search, Stop};
 
 /// Fields that are never removed: without them a lease would expire, a user could not log in, or a compaction would
 /// race with the requests after it.
@@ -45,56 +45,69 @@ pub(crate) fn shrink(
     mut shows: impl FnMut(&Sequence) -> anyhow::Result<bool>,
 ) -> anyhow::Result<Sequence> {
     sequence.drop_absent();
-    let mut search = Search {
-        sequence,
+    let mut judge = TimedJudge {
         until,
         shows: &mut shows,
-        failed: HashSet::new(),
     };
-    search.kinds()?;
-    search.cluster()?;
-    // Repeat until nothing changes: one reduction can enable another.
-    loop {
-        let before = search.sequence.clone();
-        search.lines()?;
-        search.cluster()?;
-        search.fields()?;
-        if search.sequence == before {
-            return Ok(before);
-        }
+    let mut search = Search::new(sequence, &mut judge);
+    match search.reduce() {
+        Ok(()) | Err(Stop::OutOfTime) => Ok(search.smallest().clone()),
+        Err(Stop::Error(error)) => Err(error),
     }
 }
 
-struct Search<'a> {
-    sequence: Sequence,
+struct TimedJudge<'a> {
     until: Instant,
     shows: &'a mut dyn FnMut(&Sequence) -> anyhow::Result<bool>,
-    /// Hashes of the sequences already tried, since each attempt starts a cluster.
-    failed: HashSet<u64>,
 }
 
-impl Search<'_> {
-    /// Keeps a change if the finding still reproduces with it.
-    fn attempt(&mut self, change: impl FnOnce(&mut Sequence)) -> anyhow::Result<bool> {
+impl Accepts<Sequence> for TimedJudge<'_> {
+    fn accepts(&mut self, sequence: &Sequence, _change: &str) -> Result<bool, Stop> {
         if Instant::now() >= self.until {
-            return Ok(false);
+            return Err(Stop::OutOfTime);
         }
-        let mut smaller = self.sequence.clone();
-        change(&mut smaller);
-        smaller.drop_absent();
-        let hash = self.failed.hasher().hash_one(smaller.text());
-        let shown = smaller != self.sequence
-            && !smaller.lines.is_empty()
-            && self.failed.insert(hash)
-            && (self.shows)(&smaller)?;
-        if shown {
-            self.sequence = smaller;
+        Ok(!sequence.lines.is_empty() && (self.shows)(sequence)?)
+    }
+}
+
+fn changed(sequence: &Sequence, change: impl FnOnce(&mut Sequence)) -> Sequence {
+    let mut smaller = sequence.clone();
+    change(&mut smaller);
+    smaller.drop_absent();
+    smaller
+}
+
+impl Search<'_, Sequence, TimedJudge<'_>> {
+    fn reduce(&mut self) -> Result<(), Stop> {
+        self.kinds()?;
+        self.cluster()?;
+        // Repeat until nothing changes: one reduction can enable another.
+        loop {
+            let before = self.smallest().clone();
+            self.remove_chunks(
+                "lines",
+                |sequence| sequence.lines.len(),
+                |sequence, gone| {
+                    Some(changed(sequence, |sequence| {
+                        drop(sequence.lines.drain(gone))
+                    }))
+                },
+            )?;
+            self.cluster()?;
+            self.fields()?;
+            if *self.smallest() == before {
+                return Ok(());
+            }
         }
-        Ok(shown)
+    }
+
+    /// Keeps a change if the finding still reproduces with it.
+    fn try_change(&mut self, change: impl FnOnce(&mut Sequence)) -> Result<bool, Stop> {
+        self.attempt(changed(self.smallest(), change), "")
     }
 
     /// Tries simpler clusters: one member, one client, fewer flags.
-    fn cluster(&mut self) -> anyhow::Result<()> {
+    fn cluster(&mut self) -> Result<(), Stop> {
         let alone = |sequence: &mut Sequence| {
             (sequence.setup.members, sequence.setup.mixed) = (1, None);
             sequence
@@ -102,27 +115,30 @@ impl Search<'_> {
                 .retain(|line| line.fault() != Some(Fault::Join));
             sequence.lines.iter_mut().for_each(|line| line.member = 1);
         };
-        self.attempt(|sequence| {
+        self.try_change(|sequence| {
             alone(sequence);
-            sequence.setup = Setup::of(1, 1);
+            sequence.setup = Setup {
+                certificates: sequence.setup.certificates,
+                ..Setup::of(1, 1)
+            };
         })?;
-        self.attempt(alone)?;
-        self.attempt(|sequence| sequence.setup.clients = 1)?;
-        self.attempt(|sequence| sequence.setup.mixed = None)?;
-        self.attempt(|sequence| sequence.setup.snapshot_count = None)?;
-        for flag in self.sequence.setup.flags.clone() {
-            self.attempt(|sequence| sequence.setup.flags.retain(|other| *other != flag))?;
+        self.try_change(alone)?;
+        self.try_change(|sequence| sequence.setup.clients = 1)?;
+        self.try_change(|sequence| sequence.setup.mixed = None)?;
+        self.try_change(|sequence| sequence.setup.snapshot_count = None)?;
+        for flag in self.smallest().setup.flags.clone() {
+            self.try_change(|sequence| sequence.setup.flags.retain(|other| *other != flag))?;
         }
         Ok(())
     }
 
     /// Tries keeping only the last requests. Then tries removing the kinds of request and fault that make every attempt
     /// slow.
-    fn kinds(&mut self) -> anyhow::Result<()> {
+    fn kinds(&mut self) -> Result<(), Stop> {
         // The first seven lines create keys and leases.
         for (first, tail) in [(0, 1), (7, 1), (7, 20)] {
-            let last = self.sequence.lines.len().saturating_sub(tail);
-            if self.attempt(|sequence| drop(sequence.lines.drain(first.min(last)..last)))? {
+            let last = self.smallest().lines.len().saturating_sub(tail);
+            if self.try_change(|sequence| drop(sequence.lines.drain(first.min(last)..last)))? {
                 return Ok(());
             }
         }
@@ -136,38 +152,21 @@ impl Search<'_> {
             },
         ];
         for is_slow in slow {
-            self.attempt(|sequence| sequence.lines.retain(|line| !is_slow(line)))?;
+            self.try_change(|sequence| sequence.lines.retain(|line| !is_slow(line)))?;
         }
         Ok(())
     }
 
-    /// Tries removing halves, then quarters, and so on down to single lines.
-    fn lines(&mut self) -> anyhow::Result<()> {
-        let mut size = self.sequence.lines.len();
-        while size > 1 {
-            size = size.min(self.sequence.lines.len()).div_ceil(2);
-            let mut end = self.sequence.lines.len();
-            while end > 0 {
-                let start = end.saturating_sub(size);
-                self.attempt(|sequence| drop(sequence.lines.drain(start..end)))?;
-                end = start.min(self.sequence.lines.len());
-            }
-        }
-        Ok(())
-    }
-
-    fn fields(&mut self) -> anyhow::Result<()> {
-        for number in (0..self.sequence.lines.len()).rev() {
-            for inner in within(&self.sequence.lines[number]) {
-                if self.attempt(|sequence| sequence.lines[number] = inner)? {
+    fn fields(&mut self) -> Result<(), Stop> {
+        for number in (0..self.smallest().lines.len()).rev() {
+            for inner in within(&self.smallest().lines[number]) {
+                if self.try_change(|sequence| sequence.lines[number] = inner)? {
                     break;
                 }
             }
             let mut index = 0;
-            while let Some(line) = without_part(&self.sequence.lines[number], index)
-                && Instant::now() < self.until
-            {
-                index += usize::from(!self.attempt(|sequence| sequence.lines[number] = line)?);
+            while let Some(line) = without_part(&self.smallest().lines[number], index) {
+                index += usize::from(!self.try_change(|sequence| sequence.lines[number] = line)?);
             }
         }
         Ok(())
@@ -248,6 +247,7 @@ fn remove(value: &mut Value, index: &mut usize) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::HashSet;
     use std::time::Duration;
 
     use super::*;

@@ -8,14 +8,15 @@ use runner::workload::member_state::differing_fields;
 use scenarios::bugs;
 use serde_json::{Value, json};
 
-use crate::hunter::avoid::is_among;
-use crate::hunter::playing::CheckMode;
-use crate::hunter::sequence::{Fault, Line, Sequence, Setup};
+use crate::hunter::draw;
 use crate::hunter::session::{HuntRunner, Session};
-use crate::hunter::support::Support;
-use crate::hunter::twin;
-use crate::hunter::twin::TwinResponse;
-use crate::hunter::{draw, state};
+use runner::requests::CheckMode;
+use runner::requests::avoid::is_among;
+use runner::requests::sequence::{Fault, Line, Sequence, Setup};
+use runner::requests::state;
+use runner::requests::support::Support;
+use runner::requests::twin;
+use runner::requests::twin::TwinResponse;
 
 const REQUESTS: usize = 300;
 /// The JSON keys that represent an error response, and a missing response, in a transcript.

@@ -21,14 +21,16 @@ use scenarios::stores::Feature;
 use scenarios::stream::Stream;
 use scenarios::{Scenario, bugs};
 
-use crate::hunter::avoid::{RequestShape, is_among, is_unattributable};
+use crate::hunter::avoid::RequestShape;
+use crate::hunter::draw;
 use crate::hunter::find::Reproducer;
 use crate::hunter::schedule::HuntOptions;
-use crate::hunter::sequence::{Fault, Line, Sequence, Setup, Twin};
 use crate::hunter::session::{HuntRunner, Session};
 use crate::hunter::sign::Sighting;
-use crate::hunter::support::Support;
-use crate::hunter::{draw, twin};
+use runner::requests::avoid::{is_among, is_unattributable};
+use runner::requests::sequence::{Fault, Line, Sequence, Setup, Twin};
+use runner::requests::support::Support;
+use runner::requests::twin;
 
 const REQUESTS: usize = 400;
 

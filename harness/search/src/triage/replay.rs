@@ -3,11 +3,11 @@
 use std::path::Path;
 use std::time::Instant;
 
-use crate::hunter::sequence::Sequence;
 use crate::hunter::session::HuntRunner;
 use checker::verdict::{Exit, Verdict};
 use runner::campaign::exit_code::exit_of;
 use runner::judging;
+use runner::requests::sequence::Sequence;
 use runner::run::{Outcome, StoreFailed};
 use runner::system::console::causes;
 use runner::system::usage::usage;

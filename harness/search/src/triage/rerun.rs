@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
-use crate::hunter::sequence::Sequence;
 use crate::hunter::session::HuntRunner;
 use checker::history::words::printable;
 use checker::verdict::{Exit, Verdict};
@@ -16,6 +15,7 @@ use reports::{allow_flags, quoted, rerun_flags};
 use runner::campaign::planting::{accepts_planting_flag, replant};
 use runner::campaign::{PreparedRun, create_output_dir, pin_swaps, resolve};
 use runner::crash::{Focus, KEPT_STATE};
+use runner::requests::sequence::Sequence;
 use runner::run::Outcome;
 use runner::run::progress::Progress;
 use runner::subject::{Subject, fit_flags};

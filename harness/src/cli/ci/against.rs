@@ -11,6 +11,7 @@ use runner::campaign::exit_code::{exit_of, store_error};
 use runner::campaign::suite::{ProgressDisplay, store as store_summary};
 use runner::campaign::upload::Uploader;
 use runner::campaign::{Cell, random_seed, resolve};
+use runner::requests::sequence::Sequence;
 use runner::run::capabilities::Capability;
 use runner::subject::{self, Subject};
 use runner::system::console::{causes, errln};
@@ -22,7 +23,6 @@ use scenarios::variation::Variation;
 use scenarios::workloads::is_workload;
 use scenarios::{Scenario, smoke};
 use search::compare::{AcceptedDifferences, Options, Progress};
-use search::hunter::sequence::Sequence;
 use search::triage::replay;
 
 use super::publish::JobFiles;
@@ -51,7 +51,7 @@ pub(super) fn main(
     let inputs = args.scenarios.iter().cloned();
     let (paths, names): (Vec<_>, Vec<_>) = inputs.partition(|name| replay::is_sequence(name));
     let sequences = paths.iter().map(|file| read_sequence(file));
-    let sequences = sequences.collect::<anyhow::Result<Vec<_>>>()?;
+    let mut sequences = sequences.collect::<anyhow::Result<Vec<_>>>()?;
     let (mut required, mut optional) = (crate::cli::scenarios(&names)?, Vec::new());
     // A crash of the new build is a regression only if the base build starts.
     let builds = match resolve(new, &[]) {
@@ -73,8 +73,19 @@ pub(super) fn main(
         optional.retain(|scenario| required.iter().all(|other| other.name != scenario.name));
     }
     // Every shard may need any scenario to reach the change.
-    let (required, of_other_shards) = split_by_shard(required, args);
+    let (mut required, of_other_shards) = split_by_shard(required, args);
     optional.extend(of_other_shards);
+    // A comparison sends generated requests to one member of each build, and compares the responses.
+    optional.retain(|scenario| !scenario.generates_requests);
+    let seed = args.seed.unwrap_or_else(random_seed);
+    let covering: Vec<_> = required
+        .extract_if(.., |scenario| scenario.generates_requests)
+        .collect();
+    if let Some(scenario) = covering.first() {
+        sequences.extend(search::compare::covering_sequence(
+            scenario, &builds, seed, out,
+        )?);
+    }
     suite.stores = builds.iter().map(store_summary).collect();
     suite.stores[0].unknown = builds[0].unknown_parts();
     let flips = |flags: &[String], part: &UnknownPart| {
@@ -104,7 +115,7 @@ pub(super) fn main(
         // Installing a release does not count against the time.
         start: Instant::now(),
         time: args.time,
-        seed: args.seed.unwrap_or_else(random_seed),
+        seed,
         jobs: args.jobs,
         shard: args.shard,
         strict: args.strict,

@@ -13,6 +13,7 @@ use runner::campaign::exit_code::exit_of;
 use runner::campaign::shard::Shard;
 use runner::campaign::suite::{Extra, ProgressDisplay, SuiteOptions, Work, store as store_summary};
 use runner::campaign::upload::Uploader;
+use runner::campaign::withheld::PrivateDirs;
 use runner::campaign::{Jobs, create_output_dir, random_seed, resolve};
 use runner::subject::{EMBEDDED, Subject};
 use runner::system::console::causes;
@@ -25,7 +26,6 @@ use scenarios::workloads::is_workload;
 use scenarios::{Scenario, smoke};
 use search::hunter::find::HuntFinding;
 use search::hunter::schedule::{By, HuntOptions};
-use search::hunter::withheld::PrivateDirs;
 
 use self::publish::JobFiles;
 use super::combination::{CombinationArgs, crashes_at_stages};
@@ -172,7 +172,6 @@ fn run_job(args: &Args, suite: Suite, files: &mut JobFiles<'_>) -> anyhow::Resul
     if let Some(base) = &args.against {
         return against::main(args, base, suite, &out_dir, files, uploader);
     }
-    let private = if hunts { args.private_dirs()? } else { None };
     let subjects = args
         .store
         .iter()
@@ -186,6 +185,12 @@ fn run_job(args: &Args, suite: Suite, files: &mut JobFiles<'_>) -> anyhow::Resul
             scenarios.extend_from_slice(scenarios::large_scenarios());
         }
     }
+    let generates_requests = hunts || scenarios.iter().any(|scenario| scenario.generates_requests);
+    let private = if generates_requests {
+        args.private_dirs()?
+    } else {
+        None
+    };
     // The hunt gets the last third of the time.
     let of_suite = |time: Duration| if hunts { time * 2 / 3 } else { time };
     let has_default_runs = args.runs.is_none() && args.time.is_none();
@@ -209,6 +214,7 @@ fn run_job(args: &Args, suite: Suite, files: &mut JobFiles<'_>) -> anyhow::Resul
         until: args.time.map(|time| start + of_suite(time)),
         first_seed: args.seed.unwrap_or_else(random_seed),
         out: &out_dir,
+        private: private.as_ref(),
         board: ProgressDisplay::default(),
         uploader: &mut uploader,
         suite: Suite {

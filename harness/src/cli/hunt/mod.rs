@@ -15,6 +15,7 @@ use clap::Args as ClapArgs;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use runner::campaign::shard::Shard;
 use runner::campaign::upload::Uploader;
+use runner::campaign::withheld::PrivateDirs;
 use runner::campaign::{Jobs, create_output_dir};
 use runner::run::{Interrupted, run_dir};
 use runner::system::console::{causes, errln, outln};
@@ -27,7 +28,6 @@ use search::hunter::progress::Progress;
 use search::hunter::schedule::{By, Hunt, HuntOptions, PLACES};
 use search::hunter::shards;
 use search::hunter::shards::ShardRecord;
-use search::hunter::withheld::PrivateDirs;
 use search::hunter::worker::runners;
 
 use self::print::Log;

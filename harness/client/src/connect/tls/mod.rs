@@ -84,13 +84,13 @@ pub(super) fn client_validity(options: &ConnectOptions) -> Option<RangeInclusive
 }
 
 /// Trusts a run's CA, and presents root's certificate if its members require one.
-pub(super) fn run_config(tls: &crate::rpc::Tls) -> anyhow::Result<ClientConfig> {
+pub(super) fn run_config(tls: &crate::rpc::Tls, user: &str) -> anyhow::Result<ClientConfig> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(tls.ca_pem.as_bytes())?)?;
     let builder = ClientConfig::builder_with_provider(Arc::new(crypto_provider()))
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots);
-    let Some((certificate, key)) = tls.identities.get("root") else {
+    let Some((certificate, key)) = tls.identities.get(user) else {
         return Ok(builder.with_no_client_auth());
     };
     let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes())?];

@@ -228,6 +228,10 @@ impl Session {
         self.token.is_some()
     }
 
+    pub fn token(&self) -> Option<&str> {
+        self.token.as_ref()?.to_str().ok()
+    }
+
     pub fn forget_token(&mut self) {
         self.token = None;
     }

@@ -35,6 +35,7 @@ use crate::campaign::resolution::{Rerun, WITHOUT_DELAYS};
 use crate::campaign::running::Running;
 use crate::campaign::shard::Shard;
 use crate::campaign::upload::Uploader;
+use crate::campaign::withheld::PrivateDirs;
 use crate::campaign::{Cell, Jobs, PreparedRun, run, tidy};
 use crate::run::progress::Progress;
 use crate::run::{Interrupted, Outcome, Reporting};
@@ -70,6 +71,8 @@ pub struct Work<'a> {
     pub until: Option<Instant>,
     pub first_seed: u64,
     pub out: &'a Path,
+    /// If `out` may be published, the directories for runs of generated requests.
+    pub private: Option<&'a PrivateDirs>,
     pub suite: Suite,
     pub board: ProgressDisplay,
     pub uploader: &'a mut Uploader,
@@ -363,7 +366,8 @@ impl<'a> Work<'a> {
         let mut runs = runs.into_iter().fuse();
         let runs = std::iter::from_fn(|| reruns.pop().or_else(|| runs.next()));
         let references = reruns.references;
-        let execute = |next: &mut Next<'c>| outcome_of(next, references);
+        let private = self.private;
+        let execute = |next: &mut Next<'c>| outcome_of(next, references, private);
         let end = run(jobs, self.out, runs, execute, |next, outcome| {
             match next.index {
                 Some(index) => self.record_with_reruns(index, &next, outcome, reruns, save)?,
@@ -454,7 +458,11 @@ impl Planned<'_> {
 }
 
 /// Runs one scenario on one store. Every error except an interruption by a signal becomes an outcome.
-fn outcome_of<'c>(next: &mut Next<'c>, references: &'c References<'c>) -> anyhow::Result<Outcome> {
+fn outcome_of<'c>(
+    next: &mut Next<'c>,
+    references: &'c References<'c>,
+    private: Option<&PrivateDirs>,
+) -> anyhow::Result<Outcome> {
     let _running = Running::start(&next.cell.scenario.name);
     if next.rerun.is_some_and(|rerun| rerun.is_of_reference)
         && let Err(why) = references.substitute(next)
@@ -474,7 +482,12 @@ fn outcome_of<'c>(next: &mut Next<'c>, references: &'c References<'c>) -> anyhow
             ready.plan.omit_delays(WITHOUT_DELAYS);
         }
         ready.options.allows_stale = is_built_in;
-        ready.execute(&Progress::new("", true), Reporting::UnlessPassed)
+        match private {
+            Some(private) if ready.plan.has_generated_requests() => {
+                ready.execute_privately(private)
+            }
+            _ => ready.execute(&Progress::new("", true), Reporting::UnlessPassed),
+        }
     });
     next.has_delays = has_delays.get();
     match outcome {

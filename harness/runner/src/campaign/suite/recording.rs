@@ -47,8 +47,9 @@ impl Work<'_> {
         let keep = is_first_of_bug
             || [Rating::New, Rating::Failed, Rating::Undecided].contains(&run.outcome);
         if let (true, Some(dir)) = (keep, &outcome.dir) {
-            let within = dir.strip_prefix(self.out).unwrap_or(dir);
-            run.dir = Some(within.display().to_string());
+            // A withheld run is not in the job's output.
+            let within = dir.strip_prefix(self.out).ok();
+            run.dir = within.map(|within| within.display().to_string());
             if is_first_of_bug && run.has_only_known_bugs() {
                 // Preallocated WALs would add hundreds of megabytes to the artifact of a job that passes.
                 remove_data(dir)?;

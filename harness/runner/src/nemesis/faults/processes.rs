@@ -172,7 +172,7 @@ pub(in crate::nemesis) async fn rolling_restart(
     Ok(format!("restarted {}", members.join(", ")))
 }
 
-pub async fn kill(admin: &Admin, member: &str) -> anyhow::Result<String> {
+pub(in crate::nemesis) async fn kill(admin: &Admin, member: &str) -> anyhow::Result<String> {
     let pid = admin.cluster().kill(member).await?;
     verify_down(admin, member, "after SIGKILL").await?;
     Ok(describe_pid(member, pid))
@@ -184,7 +184,7 @@ pub(in crate::nemesis) async fn terminate(admin: &Admin, member: &str) -> anyhow
     Ok(describe_pid(member, pid))
 }
 
-pub async fn pause(admin: &Admin, member: &str) -> anyhow::Result<String> {
+pub(in crate::nemesis) async fn pause(admin: &Admin, member: &str) -> anyhow::Result<String> {
     admin.cluster().host().pause(member).await?;
     verify_paused(admin, member).await?;
     Ok(String::new())

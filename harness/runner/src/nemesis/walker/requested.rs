@@ -1,10 +1,10 @@
-//! Injects the faults that a running test requests.
+//! Injects the faults that a running test or a request sequence asks for.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
 
 use anyhow::Context as _;
-use scenarios::plan::{Action, Cut};
+use scenarios::plan::Action;
 use serde::{Deserialize, Serialize};
 
 use super::Nemesis;
@@ -40,12 +40,6 @@ impl Nemesis {
                 detail: String::new(),
             }),
         }
-    }
-
-    /// Cuts links without recording a step, which the caller does.
-    pub async fn cut(&self, step: usize, cut: &Cut, targets: &[String]) -> anyhow::Result<String> {
-        let context = self.context(&self.admin, step);
-        self.faults.links.cut(&context, cut, targets).await
     }
 
     pub fn client_activity(&self) -> &ClientActivity {

@@ -94,7 +94,7 @@ pub(super) fn is_decoding_error(message: &str) -> bool {
 
 /// Encodes a JSON object as a message. Unknown fields are ignored. Returns `None` if a value has the wrong type, or if
 /// several fields of a `oneof` are set, among which etcd 3.4 chooses at random.
-pub(super) fn to_protobuf(object: &Value, descriptor: &MessageDescriptor) -> Option<Bytes> {
+pub(crate) fn to_protobuf(object: &Value, descriptor: &MessageDescriptor) -> Option<Bytes> {
     let mut encoded = Vec::new();
     let mut oneofs = Vec::new();
     for (name, value) in object.as_object()? {

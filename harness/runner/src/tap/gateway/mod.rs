@@ -4,7 +4,7 @@
 //! response stream in `{"result": …}` or `{"error": …}`.
 
 mod http1;
-mod json;
+pub(crate) mod json;
 
 use std::collections::VecDeque;
 
@@ -266,8 +266,9 @@ impl Exchange {
     }
 }
 
-/// Extracts the gRPC status of an error. Streams nest it in `error`, and etcd 3.5 and older call its code `grpc_code`.
-fn error_status(message: &Value) -> CallEnd {
+/// Extracts the gRPC code and message of an error. Streams nest them in `error`, and etcd 3.5 and older call the code
+/// `grpc_code`.
+pub(crate) fn grpc_error(message: &Value) -> (Option<i32>, &str) {
     let status = message
         .get("error")
         .filter(|error| error.is_object())
@@ -278,7 +279,11 @@ fn error_status(message: &Value) -> CallEnd {
     let code = code
         .and_then(|code| i32::try_from(code).ok())
         .filter(|code| *code != 0);
-    let message = status["message"].as_str().unwrap_or_default();
+    (code, status["message"].as_str().unwrap_or_default())
+}
+
+fn error_status(message: &Value) -> CallEnd {
+    let (code, message) = grpc_error(message);
     if code == Some(Code::InvalidArgument.into()) && is_decoding_error(message) {
         return CallEnd::Undecodable;
     }
@@ -300,6 +305,12 @@ fn route(target: &str) -> Option<Call> {
     ROUTES
         .iter()
         .find_map(|(known, call)| (*known == path).then_some(*call))
+}
+
+/// The path at which the gateway serves a gRPC method.
+pub(crate) fn path_of(call: Call) -> Option<String> {
+    let (path, _) = ROUTES.iter().find(|(_, routed)| *routed == call)?;
+    Some(format!("/v3/{path}"))
 }
 
 /// The gateway's paths, without the version prefix.

@@ -85,6 +85,8 @@ impl Admin {
                     if api::errors::is_invalid_auth_token(code, &message)
                         || api::errors::is_permission_denied(code, &message)
                         || self.is_locked_out(code, &message)
+                        // A generated request may have raised the alarm.
+                        || self.clients_may_change_auth() && api::errors::is_corrupt(code, &message)
                         // With auth, Status needs a login. A learner rejects it, and no voter may be serving.
                         || !voter && message.contains("not supported for learner")
                     {

@@ -42,7 +42,12 @@ pub struct Sampler<'a> {
 impl<'a> Sampler<'a> {
     /// Records each member's resources before traffic.
     pub async fn start(admin: &'a Admin, plan: &'a Plan) -> anyhow::Result<Self> {
-        let at_start = resources::sample_members(admin, plan, false).await?;
+        // A hunt's sessions are short, and have no sample at rest to compare with.
+        let at_start = if plan.is_hunt() {
+            Vec::new()
+        } else {
+            resources::sample_members(admin, plan, false).await?
+        };
         for sample in &at_start {
             let record = ObservationRecord::Resources(sample.clone());
             admin.recorder().observe(record).await?;

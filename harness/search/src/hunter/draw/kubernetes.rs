@@ -4,8 +4,8 @@ use client::calls::Call;
 use serde_json::{Value, json};
 
 use super::{Generator, base64};
-use crate::hunter::sequence::Line;
-use crate::hunter::support::guarded;
+use runner::requests::sequence::Line;
+use runner::requests::support::guarded;
 
 impl Generator {
     /// Creates a key, or writes it on condition of a mod revision that may be outdated.
@@ -44,5 +44,35 @@ impl Generator {
             json!({"requestPut": {"key": key, "value": self.value()}})
         };
         guarded(key, "$modified", operation)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use runner::requests::sequence::Setup;
+    use runner::requests::support::{Support, is_kubernetes_txn};
+    use scenarios::stores::Without;
+
+    use super::*;
+    use crate::hunter::draw;
+
+    #[test]
+    fn a_store_for_kubernetes_gets_its_transactions() {
+        let names = "txn lease all-keys delete-range details validation range-options auth";
+        let names: Vec<_> = names.split(' ').map(str::to_owned).collect();
+        let support = Support::of([&Without::of_names(&names).unwrap()]);
+        let sequence = draw::sequence(&support, 3, Setup::of(1, 1), 200, |_| false);
+        let count = |text: &str| {
+            sequence
+                .text()
+                .lines()
+                .filter(|line| line.contains("KV/Txn") && line.contains(text))
+                .count()
+        };
+        assert!(count("requestPut") > 10 && count("requestDeleteRange") > 0);
+        for line in &sequence.lines {
+            assert_eq!(support.fit(line).as_ref(), Some(line));
+            assert!(!line.is_call(Call::Txn) || is_kubernetes_txn(&line.request));
+        }
     }
 }

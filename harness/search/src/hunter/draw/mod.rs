@@ -16,17 +16,16 @@ mod kubernetes;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use client::calls::{Call, GrpcService};
-use client::rpc::{Credentials, recorded};
+use client::rpc::Credentials;
 use scenarios::stores::Feature;
 use scenarios::stream::Stream;
 use serde_json::{Value, json};
 
-use crate::hunter::sequence::{Fault, Line, LineAction, Placeholders, Sequence, Setup, Twin};
-use crate::hunter::support::Support;
-use crate::hunter::{state, twin};
+use runner::requests::avoid::is_recorded;
+use runner::requests::sequence::{Fault, Line, Sequence, Setup, Twin, base64};
+use runner::requests::support::Support;
+use runner::requests::{state, twin};
 
 /// The names of the generated users and roles; the first of each is root.
 const USERS: [&str; 3] = ["root", "alice", "bob"];
@@ -270,7 +269,6 @@ pub(crate) fn sequence(
     let mut next = VecDeque::new();
     // Writes that cannot be recorded go last, because later responses could not be checked.
     let mut last = Vec::new();
-    let names = Placeholders::any();
     if generator.waits {
         let places = (1..=WAITS).map(|number| number * requests / (WAITS + 1));
         later.extend(places.map(|at| (at, vec![Line::of_fault(Fault::Wait, 1)])));
@@ -298,7 +296,7 @@ pub(crate) fn sequence(
         // A single client would wait for itself, and its timeout would prevent later comparisons of state.
         let may_block =
             generator.setup.clients == 1 && line.call().is_some_and(Call::is_lock_or_election);
-        if may_block || !is_recorded(&line, &names) {
+        if may_block || !is_recorded(&line) {
             let elected = line
                 .is_call(Call::Campaign)
                 .then(|| generator.about_elected(&line));
@@ -333,21 +331,6 @@ pub(crate) fn sequence(
     // An unwanted join leaves behind the lines that were scheduled for the new member.
     sequence.drop_absent();
     sequence
-}
-
-/// Whether the history can represent a request, or does not need to because it modifies no keys.
-fn is_recorded(line: &Line, names: &Placeholders) -> bool {
-    line.call().is_none_or(|call| {
-        let is_recorded = |message: Vec<u8>| recorded::request(call, &message).is_some();
-        !call.writes()
-            || call
-                .encode(&names.fill(&line.request))
-                .is_ok_and(is_recorded)
-    })
-}
-
-fn base64(bytes: impl AsRef<[u8]>) -> Value {
-    STANDARD.encode(bytes).into()
 }
 
 impl Generator {
@@ -504,10 +487,9 @@ impl Generator {
             user.to_owned()
         });
         Line {
-            action: LineAction::Call(call),
             member: self.member(),
             user,
-            request,
+            ..Line::new(call, request)
         }
     }
 }
@@ -517,6 +499,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use prost_reflect::MessageDescriptor;
+    use runner::requests::sequence::Placeholders;
 
     use super::*;
 
@@ -630,7 +613,7 @@ mod tests {
             .windows(2)
             .filter(|two| two[0].fault() == Some(Fault::Heal));
         let (all, asked) = healed.fold((0, 0), |(all, asked), two| {
-            let read = Line::new(Call::Range, super::super::sequence::all_keys());
+            let read = Line::new(Call::Range, runner::requests::sequence::all_keys());
             let member = two[0].member;
             (
                 all + 1,

@@ -6,13 +6,13 @@ mod search;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use crate::hunter::sequence::Sequence;
 use crate::hunter::session::HuntRunner;
 use checker::known::Target;
 use checker::verdict::Exit;
 use install::{self, InstallError, Options};
 use runner::campaign::planting::remove_planted;
 use runner::campaign::{Cell, create_output_dir};
+use runner::requests::sequence::Sequence;
 use runner::run::Outcome;
 use runner::run::progress::Progress;
 use runner::subject::{self, Subject, SubjectError};

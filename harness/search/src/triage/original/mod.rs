@@ -16,7 +16,6 @@ mod stored;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::hunter::sequence::Sequence;
 use checker::history::words::printable;
 use checker::history::{Folder, limits};
 use checker::known::{Failure, Likeness, Relation, Target};
@@ -27,6 +26,7 @@ use reports::focus;
 use runner::campaign::odds::HitCount;
 use runner::crash::KEPT_STATE;
 use runner::judging;
+use runner::requests::sequence::{REQUESTS, Sequence};
 use runner::run::{KEPT_FILES, Outcome, archive, copy_kept_files};
 use runner::system::console::{causes, errln};
 use runner::system::output::if_readable;
@@ -42,7 +42,6 @@ use crate::triage::replay;
 
 const PLAN: &str = "plan.toml";
 const VERDICT: &str = "verdict.json";
-const REQUESTS: &str = "requests.jsonl";
 
 pub(crate) type KeptState = Arc<Temporary<TempDir>>;
 

@@ -13,6 +13,7 @@ use super::premises::{keeps_failed_step, keeps_premises};
 use super::reference::Reference;
 use super::search::{Judge, Stop};
 use super::tester::{Build, PlanTester, Trial};
+use crate::reduce::Accepts;
 
 /// The number of reproductions with which a plan is kept.
 pub(super) const REPRODUCTIONS: u64 = 2;
@@ -61,7 +62,7 @@ impl RunJudge<'_> {
     }
 }
 
-impl Judge for RunJudge<'_> {
+impl Accepts<Plan> for RunJudge<'_> {
     fn accepts(&mut self, plan: &Plan, change: &str) -> Result<bool, Stop> {
         // Without its upgrade, a plan would test the older release.
         if plan.tested_store() != self.original.tested_store() {
@@ -91,7 +92,9 @@ impl Judge for RunJudge<'_> {
         trial.discard()?;
         Ok(is_accepted)
     }
+}
 
+impl Judge for RunJudge<'_> {
     fn find_failing(&mut self, plans: &[Plan], change: &str) -> Result<Option<usize>, Stop> {
         if self.reference.is_none() && !plans.iter().all(|plan| self.is_safe(plan)) {
             self.lacked_reference = true;

@@ -11,6 +11,8 @@ use scenarios::plan::{Action, Plan};
 
 use super::cuts::{Onset, count_episodes, large_cuts, without_episodes};
 use super::delays::{count_lines, split_lines, with_lines};
+pub(super) use crate::reduce::Stop;
+use crate::reduce::{Accepts, Search};
 
 /// A kind of plan element that can be removed: its name, a function that counts them, and one that removes some.
 type Part = (
@@ -78,23 +80,7 @@ const SPLITS_MAX: usize = 6;
 /// How many runs the lines that were held just before the violation get, before all lines are divided.
 const SUSPECT_RUNS: usize = 4;
 
-/// Why a search ended early.
-#[derive(Debug)]
-pub(super) enum Stop {
-    OutOfTime,
-    Error(anyhow::Error),
-}
-
-impl From<anyhow::Error> for Stop {
-    fn from(error: anyhow::Error) -> Self {
-        Self::Error(error)
-    }
-}
-
-pub(super) trait Judge {
-    /// Whether a plan still has the failure. The last plan that does is the result of the search.
-    fn accepts(&mut self, plan: &Plan, change: &str) -> Result<bool, Stop>;
-
+pub(super) trait Judge: Accepts<Plan> {
     /// Runs each plan at most once, and returns the index of one that had the failure. That does not accept it.
     fn find_failing(&mut self, plans: &[Plan], change: &str) -> Result<Option<usize>, Stop>;
 }
@@ -106,18 +92,14 @@ pub(super) fn search(
     suspects: &BTreeSet<String>,
     judge: &mut dyn Judge,
 ) -> Result<(), Stop> {
-    let mut search = Search {
-        judge,
-        smallest: plan.clone(),
-        rejected: Vec::new(),
-    };
+    let mut search = Search::new(plan.clone(), judge);
     if search.may_need_delays()? {
         search.narrow_lines(suspects)?;
     }
     // The onset refers to the steps by their indexes.
-    let has_all_steps = search.plan().steps.len() == plan.steps.len();
+    let has_all_steps = search.smallest().steps.len() == plan.steps.len();
     let onset = if has_all_steps { onset } else { None };
-    for (cut, change) in large_cuts(search.plan(), onset) {
+    for (cut, change) in large_cuts(search.smallest(), onset) {
         if search.attempt(cut, change)? {
             break;
         }
@@ -133,39 +115,15 @@ pub(super) fn search(
     search.halve_time()
 }
 
-struct Search<'a> {
-    judge: &'a mut dyn Judge,
-    smallest: Plan,
-    rejected: Vec<Plan>,
-}
-
-impl Search<'_> {
-    fn plan(&self) -> &Plan {
-        &self.smallest
-    }
-
-    /// Continues from `smaller` if it has the failure.
-    fn attempt(&mut self, smaller: Plan, change: &str) -> Result<bool, Stop> {
-        if smaller == self.smallest || self.rejected.contains(&smaller) {
-            return Ok(false);
-        }
-        let is_accepted = self.judge.accepts(&smaller, change)?;
-        if is_accepted {
-            self.smallest = smaller;
-        } else {
-            self.rejected.push(smaller);
-        }
-        Ok(is_accepted)
-    }
-
+impl Search<'_, Plan, dyn Judge + '_> {
     /// Most failures need none of the settings, so the first attempt lacks all.
     fn remove_settings(&mut self) -> Result<(), Stop> {
-        let plain = (SETTINGS.iter()).fold(self.smallest.clone(), |plan, (_, without)| {
+        let plain = (SETTINGS.iter()).fold(self.smallest().clone(), |plan, (_, without)| {
             without(&plan).unwrap_or(plan)
         });
         self.attempt(plain, "with plain settings")?;
         for (change, without) in SETTINGS {
-            if let Some(smaller) = without(self.plan()) {
+            if let Some(smaller) = without(self.smallest()) {
                 self.attempt(smaller, change)?;
             }
         }
@@ -174,7 +132,7 @@ impl Search<'_> {
 
     /// Whether the plan has delays, and one run without them lacks the failure.
     fn may_need_delays(&mut self) -> Result<bool, Stop> {
-        let Some(plain) = without_delays(self.plan()) else {
+        let Some(plain) = without_delays(self.smallest()) else {
             return Ok(false);
         };
         let failing = self
@@ -188,7 +146,7 @@ impl Search<'_> {
     fn narrow_lines(&mut self, suspects: &BTreeSet<String>) -> Result<(), Stop> {
         let mut failed: Vec<Plan> = Vec::new();
         if !suspects.is_empty()
-            && let Some(plan) = with_lines(self.plan(), suspects)
+            && let Some(plan) = with_lines(self.smallest(), suspects)
         {
             let runs = vec![plan.clone(); SUSPECT_RUNS];
             let change = "the lines held before the violation";
@@ -198,7 +156,7 @@ impl Search<'_> {
         }
         let mut misses = 0;
         while misses < SPLITS_MAX {
-            let plan = failed.last().unwrap_or(&self.smallest);
+            let plan = failed.last().unwrap_or(self.smallest());
             let lines = count_lines(plan);
             if lines <= 1 {
                 break;
@@ -221,33 +179,15 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// Tries removing elements of one kind in chunks: halves, then quarters, and so on down to single elements.
     fn remove(&mut self, (name, count, without): Part) -> Result<(), Stop> {
-        let mut size = count(self.plan()).div_ceil(2);
-        while size > 0 {
-            let mut end = count(self.plan());
-            // Start from the end: late steps are less likely to matter.
-            while end > 0 {
-                let start = end.saturating_sub(size);
-                let before = count(self.plan());
-                if let Some(smaller) = without(self.plan(), &(start..end).collect())
-                    && count(&smaller) < before
-                {
-                    let change = format!("{} of {before} {name}", count(&smaller));
-                    self.attempt(smaller, &change)?;
-                }
-                end = start.min(count(self.plan()));
-            }
-            size = if size == 1 { 0 } else { size.div_ceil(2) };
-        }
-        Ok(())
+        self.remove_chunks(name, count, |plan, gone| without(plan, &gone.collect()))
     }
 
     fn remove_members(&mut self) -> Result<(), Stop> {
         for members in [1, 3] {
-            let before = self.plan().cluster.members;
+            let before = self.smallest().cluster.members;
             if members < before
-                && let Some(smaller) = self.plan().with_members(members)
+                && let Some(smaller) = self.smallest().with_members(members)
             {
                 self.attempt(smaller, &format!("{members} of {before} members"))?;
             }
@@ -257,7 +197,7 @@ impl Search<'_> {
 
     fn halve_time(&mut self) -> Result<(), Stop> {
         loop {
-            let plan = self.plan();
+            let plan = self.smallest();
             let delays_ms = plan.steps.iter().map(|step| step.after_us / 1_000).sum();
             let is_short = plan.traffic.time_ms.max(delays_ms) < HALVED_MS_MIN;
             if is_short || !self.attempt(plan.in_half_the_time(), "half the time")? {
@@ -288,7 +228,7 @@ pub(super) mod tests {
         }
     }
 
-    impl Judge for Simulation<'_> {
+    impl Accepts<Plan> for Simulation<'_> {
         fn accepts(&mut self, plan: &Plan, _: &str) -> Result<bool, Stop> {
             self.attempts_left = self.attempts_left.checked_sub(1).ok_or(Stop::OutOfTime)?;
             let fails = (self.fails)(plan);
@@ -297,7 +237,9 @@ pub(super) mod tests {
             }
             Ok(fails)
         }
+    }
 
+    impl Judge for Simulation<'_> {
         fn find_failing(&mut self, plans: &[Plan], _: &str) -> Result<Option<usize>, Stop> {
             Ok(plans.iter().position(self.fails))
         }

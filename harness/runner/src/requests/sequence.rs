@@ -6,13 +6,26 @@
 //! `$port1` (an unused port), and `$modified` (the mod revision of the key that the last transaction wrote or read).
 //! The first two accept an offset, as in `$revision-3`.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use anyhow::Context as _;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use client::calls::{Call, GrpcService};
-pub(crate) use client::placeholders::Placeholders;
-use serde::{Deserialize, Serialize, Serializer};
+pub use client::placeholders::Placeholders;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Value, json};
+
+/// The users who have a client certificate, if members require one.
+pub const CERTIFICATES: [&str; 3] = ["bob", "alice", "root"];
+
+/// The flags that [`Setup::certificates`] stands for.
+pub const CERTIFICATE_FLAGS: [&str; 2] = ["--client-cert-auth=true", "--trusted-ca-file=authority"];
+
+/// The name of a sequence's file in a run directory.
+pub const REQUESTS: &str = "requests.jsonl";
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -24,21 +37,24 @@ pub struct Setup {
     pub flags: Vec<String>,
     /// etcd's `--snapshot-count`. A low value makes lagging members catch up by snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) snapshot_count: Option<u64>,
+    pub snapshot_count: Option<u64>,
     /// The store that even-numbered members run, in a mixed cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) mixed: Option<String>,
+    pub mixed: Option<String>,
     /// Send empty fields with length 0 instead of omitting them. The history cannot represent such requests.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) empty_fields: bool,
+    pub empty_fields: bool,
+    /// Whether members use TLS, and require client certificates.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub certificates: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) twin: Option<Twin>,
+    pub twin: Option<Twin>,
 }
 
 /// How a sequence is varied for a second run on a fresh cluster, which must return the same responses.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Twin {
+pub enum Twin {
     InTxn,
     InNestedTxn,
     Restarted,
@@ -57,6 +73,7 @@ impl Setup {
             snapshot_count: None,
             mixed: None,
             empty_fields: false,
+            certificates: false,
             twin: None,
         }
     }
@@ -107,8 +124,13 @@ impl Fault {
     }
 }
 
+/// A `bytes` field in JSON.
+pub fn base64(bytes: impl AsRef<[u8]>) -> Value {
+    STANDARD.encode(bytes).into()
+}
+
 /// The key range that covers all keys, for a read, a delete or a watch.
-pub(crate) fn all_keys() -> Value {
+pub fn all_keys() -> Value {
     json!({"key": "AA==", "rangeEnd": "AA=="})
 }
 
@@ -142,21 +164,37 @@ impl Serialize for LineAction {
     }
 }
 
-/// One line of a sequence: a request or a fault. It is parsed as `Line<String>` first, so that an unknown method name
-/// gets its own error message.
+impl<'de> Deserialize<'de> for LineAction {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let name = String::deserialize(deserializer)?;
+        Self::from_name(&name).ok_or_else(|| {
+            D::Error::custom(format!(
+                "unknown call {name:?}: expected a gRPC method such as KV/Put, or a fault such as restart"
+            ))
+        })
+    }
+}
+
+/// One line of a sequence: a request or a fault.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Line<A = LineAction> {
+pub struct Line {
     #[serde(rename = "call")]
-    pub action: A,
+    pub action: LineAction,
     /// The target member, counted from 1.
     #[serde(default = "first", skip_serializing_if = "is_first")]
     pub member: u32,
     /// The user whose token is sent. Empty means no token; the default is root if auth is enabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) user: Option<String>,
+    pub user: Option<String>,
+    /// The name in the client's certificate: one of [`CERTIFICATES`]. By default it has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificate: Option<String>,
+    /// If set, the request goes through the JSON gateway, with these further HTTP headers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gateway: Option<BTreeMap<String, String>>,
     #[serde(default, skip_serializing_if = "Value::is_null")]
-    pub(crate) request: Value,
+    pub request: Value,
 }
 
 fn first() -> u32 {
@@ -168,7 +206,7 @@ fn is_first(member: &u32) -> bool {
 }
 
 /// Calls that can be operations of a transaction, with their field names in `RequestOp`.
-pub(crate) const OPERATIONS: [(Call, &str); 4] = [
+pub const OPERATIONS: [(Call, &str); 4] = [
     (Call::Range, "requestRange"),
     (Call::Put, "requestPut"),
     (Call::DeleteRange, "requestDeleteRange"),
@@ -181,38 +219,35 @@ impl Line {
             action: LineAction::Call(call),
             member: 1,
             user: None,
+            certificate: None,
+            gateway: None,
             request,
         }
     }
 
-    pub(crate) fn of_fault(fault: Fault, member: u32) -> Self {
+    pub fn of_fault(fault: Fault, member: u32) -> Self {
         Self {
             action: LineAction::Fault(fault),
             member,
             user: None,
+            certificate: None,
+            gateway: None,
             request: Value::Null,
         }
     }
 
     fn parse(text: &str) -> anyhow::Result<Self> {
-        let Line::<String> {
-            action,
-            member,
-            user,
-            request,
-        } = serde_json::from_str(text)?;
-        let action = LineAction::from_name(&action)
-            .with_context(|| format!("unknown call {action:?}: expected a gRPC method such as KV/Put, or a fault such as restart"))?;
-        if let LineAction::Call(call) = action {
-            call.encode(&Placeholders::any().fill(&request))
+        let line: Self = serde_json::from_str(text)?;
+        if let Some(call) = line.call() {
+            call.encode(&Placeholders::any().fill(&line.request))
                 .map_err(anyhow::Error::msg)?;
         }
-        Ok(Self {
-            action,
-            member,
-            user,
-            request,
-        })
+        anyhow::ensure!(
+            line.gateway.is_none() || line.can_use_gateway(),
+            "{} cannot be sent through the gateway: only calls without a stream can",
+            line.action
+        );
+        Ok(line)
     }
 
     pub fn call(&self) -> Option<Call> {
@@ -230,12 +265,12 @@ impl Line {
     }
 
     /// Whether the request has a field with this name, at any depth.
-    pub(crate) fn has_field(&self, name: &str) -> bool {
+    pub fn has_field(&self, name: &str) -> bool {
         self.has_value(|value| value.get(name).is_some())
     }
 
     /// Whether the request or any value nested in it satisfies `predicate`.
-    pub(crate) fn has_value(&self, predicate: impl Fn(&Value) -> bool) -> bool {
+    pub fn has_value(&self, predicate: impl Fn(&Value) -> bool) -> bool {
         let mut pending = vec![&self.request];
         while let Some(value) = pending.pop() {
             match value {
@@ -248,22 +283,26 @@ impl Line {
         false
     }
 
-    pub(crate) fn is_call(&self, call: Call) -> bool {
+    pub fn is_call(&self, call: Call) -> bool {
         self.call() == Some(call)
     }
 
-    pub(crate) fn is_to(&self, service: GrpcService) -> bool {
+    pub fn can_use_gateway(&self) -> bool {
+        self.call().is_some_and(Call::is_unary)
+    }
+
+    pub fn is_to(&self, service: GrpcService) -> bool {
         self.call().is_some_and(|call| call.service() == service)
     }
 
     /// The request's field name in `RequestOp`, if it can be part of a transaction.
-    pub(crate) fn operation(&self) -> Option<&'static str> {
+    pub fn operation(&self) -> Option<&'static str> {
         let mut all = OPERATIONS.into_iter();
         all.find_map(|(call, name)| self.is_call(call).then_some(name))
     }
 
     /// Wraps the request in a transaction, if transactions can contain it.
-    pub(crate) fn in_txn(self) -> Self {
+    pub fn in_txn(self) -> Self {
         let Some(name) = self.operation() else {
             return self;
         };
@@ -275,7 +314,7 @@ impl Line {
     }
 
     /// The user and the new password, if this request sets one.
-    pub(crate) fn sets_password(&self) -> Option<(&str, &str)> {
+    pub fn sets_password(&self) -> Option<(&str, &str)> {
         let sets = matches!(self.call(), Some(Call::UserAdd | Call::UserChangePassword));
         let text = |field: &str| self.request[field].as_str().unwrap_or_default();
         sets.then(|| (text("name"), text("password")))
@@ -283,7 +322,7 @@ impl Line {
 
     /// Whether this request may legitimately make the cluster unavailable: it removes a running member, changes a running
     /// member's peer URL, or adds a voter that is never started.
-    pub(crate) fn is_disruptive(&self) -> bool {
+    pub fn is_disruptive(&self) -> bool {
         let field = |json_name, name| self.request.get(name).unwrap_or(&self.request[json_name]);
         let id = field("ID", "id").as_str();
         let of_running = id.is_some_and(|id| id.starts_with("$member"));
@@ -304,7 +343,7 @@ pub struct Sequence {
 impl Sequence {
     /// Removes the lines that target members that have not joined. Such lines would not be sent, and are invalid in a
     /// file.
-    pub(crate) fn drop_absent(&mut self) {
+    pub fn drop_absent(&mut self) {
         let mut members = self.setup.members;
         self.lines.retain_mut(|line| {
             if line.fault() == Some(Fault::Join) {
@@ -315,7 +354,7 @@ impl Sequence {
         });
     }
 
-    pub(crate) fn last_request(&self) -> Option<&Line> {
+    pub fn last_request(&self) -> Option<&Line> {
         self.lines.iter().rfind(|line| line.fault().is_none())
     }
 
@@ -362,6 +401,14 @@ impl Sequence {
                 wrong(number),
                 line.member
             );
+            if let Some(name) = &line.certificate {
+                anyhow::ensure!(
+                    setup.certificates && CERTIFICATES.contains(&name.as_str()),
+                    "{}: there is no certificate {name:?}: with \"certificates\": true in the first line, {} have one",
+                    wrong(number),
+                    checker::history::words::and(CERTIFICATES)
+                );
+            }
             Ok(line)
         });
         let lines = lines.collect::<anyhow::Result<_>>()?;
@@ -417,6 +464,17 @@ mod tests {
                 "x.jsonl:2: KV/Put does not accept this request",
             ),
             (format!("{setup}\n{{\"cal\":1}}"), "x.jsonl:2"),
+            (
+                format!("{setup}\n{}", json!({"call": "Watch/Watch", "gateway": {}})),
+                "x.jsonl:2: Watch/Watch cannot be sent through the gateway",
+            ),
+            (
+                format!(
+                    "{setup}\n{}",
+                    json!({"call": "KV/Put", "certificate": "root"})
+                ),
+                "x.jsonl:2: there is no certificate \"root\"",
+            ),
         ] {
             let error = Sequence::parse("x.jsonl", &text).unwrap_err();
             assert!(format!("{error:#}").contains(says), "{error:#}");

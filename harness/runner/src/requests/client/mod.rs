@@ -1,34 +1,42 @@
 //! Sends one client's requests, and records those that the history format can represent.
 
+mod callers;
+mod gateway;
+mod reply;
 mod status;
 mod watches;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use crate::workload::admin::Admin;
 use anyhow::Context as _;
-use api::errors::{ErrorClass, RequestKind, classify, messages};
 use api::pb::etcdserverpb as pb;
-use checker::history::{ErrorOrigin, FaultPhase, Outcome};
-use client::caller::{Caller, Retry, is_token_outdated};
+use checker::history::{FaultAction, FaultPhase};
+use client::caller::{Caller, is_token_outdated};
 use client::calls::{Call, GrpcService};
+use client::connect::HttpClient;
 use client::recorder::Recorder;
-use client::rpc::{Credentials, Session, Until, error_outcome, recorded};
+use client::rpc::{Credentials, Session, Until, recorded};
 use failpoints::ports::PortLease;
 use prost::Message as _;
-use runner::workload::admin::Admin;
+use scenarios::plan::Plan;
 use scenarios::stores::Feature;
 use serde_json::Value;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-use tonic::{Code, Status};
+use tonic::Status;
 
+use self::callers::Sender;
+use self::gateway::GatewayRequest;
+use self::reply::{RawResponse, Reply, definite, is_broken, is_served, is_unknown};
 pub(crate) use self::status::SessionStatus;
-use crate::hunter::sequence::{Line, Placeholders};
-use crate::hunter::support::Support;
-use crate::hunter::twin::{Responses, TwinResponse};
+use crate::requests::CheckMode;
+use crate::requests::sequence::{Line, Placeholders, Sequence};
+use crate::requests::support::{Support, has_gateway};
+use crate::requests::twin::{Responses, TwinResponse};
 
 /// How long a stream must be silent to count as drained.
 pub(crate) const QUIET: Duration = Duration::from_millis(30);
@@ -38,10 +46,7 @@ pub(crate) const POLL: Duration = Duration::from_millis(3);
 
 /// Statistics by gRPC method: the numbers of accepted, rejected and timed-out requests, and their total time in
 /// microseconds.
-pub(crate) type Tally = BTreeMap<String, [u64; 4]>;
-
-/// The messages of a response, or the error.
-type RawResponse = Result<Vec<Vec<u8>>, Status>;
+pub type Tally = BTreeMap<String, [u64; 4]>;
 
 /// Whether the history contains every request that modified keys or permissions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +61,7 @@ pub(crate) struct SessionState {
     pub(crate) recorder: Recorder,
     pub(crate) clients: u32,
     pub(crate) support: Support,
+    has_gateway: bool,
     /// Whether requests encode empty fields explicitly, with length 0, instead of omitting them.
     pub(crate) empty_fields: bool,
     pub(crate) status: Mutex<SessionStatus>,
@@ -63,10 +69,12 @@ pub(crate) struct SessionState {
     pub(crate) tally: Mutex<Tally>,
     pub(crate) timed_out: Mutex<Vec<Line>>,
     pub(crate) complete: watch::Sender<HistoryState>,
-    /// The number of faults recorded so far.
-    pub(crate) steps: AtomicUsize,
+    /// The index under which the next fault is recorded.
+    next_step: AtomicUsize,
     /// The indexes of the sequence's lines that were sent, in sending order.
     pub(crate) sent: Mutex<Vec<usize>>,
+    /// The indexes of the requests that the store accepted or rejected.
+    pub(crate) served: Mutex<BTreeSet<usize>>,
     /// The responses, if they are to be compared with those of a second run of the sequence.
     pub(crate) responses: Option<Mutex<Responses>>,
     /// Each user's current password. Passwords come from a fixed set of credentials, so the entry names one of those.
@@ -74,54 +82,72 @@ pub(crate) struct SessionState {
     pub(crate) stop: watch::Sender<bool>,
     pub(crate) watches: Mutex<JoinSet<()>>,
     /// Reserved ports that nothing listens on.
-    pub(crate) _ports: Vec<PortLease>,
+    ports: Vec<PortLease>,
 }
 
 impl SessionState {
+    pub(crate) fn new(
+        plan: &Plan,
+        admin: &Admin,
+        sequence: &Sequence,
+        mode: CheckMode,
+        support: Support,
+    ) -> anyhow::Result<Self> {
+        let setup = &sequence.setup;
+        let ports = (0..3).map(|_| failpoints::ports::lease());
+        let state = Self {
+            recorder: admin.recorder().clone(),
+            clients: setup.clients,
+            support,
+            has_gateway: has_gateway(plan),
+            empty_fields: setup.empty_fields,
+            status: Mutex::new(SessionStatus::new(setup.members)),
+            names: Mutex::default(),
+            tally: Mutex::default(),
+            timed_out: Mutex::default(),
+            complete: watch::Sender::new(HistoryState::Complete),
+            next_step: AtomicUsize::new(plan.first_unplanned_step() + 1),
+            sent: Mutex::default(),
+            served: Mutex::default(),
+            responses: (mode == CheckMode::Responses).then(Mutex::default),
+            passwords: Mutex::default(),
+            stop: watch::Sender::new(false),
+            watches: Mutex::default(),
+            ports: ports.collect::<Result<_, _>>()?,
+        };
+        for (number, port) in (1..).zip(&state.ports) {
+            state.set(format!("port{number}"), port.port());
+        }
+        for (name, value) in [
+            ("revision", 1),
+            ("compacted", 0),
+            ("modified", 1),
+            ("added", 0),
+        ] {
+            state.set(name, value);
+        }
+        Ok(state)
+    }
+
     pub(crate) fn status(&self) -> SessionStatus {
         *lock(&self.status)
     }
 
-    /// Records the start of a fault as if it were a scenario's step, so that known-bug signatures can match it.
-    pub(crate) async fn begin_step(
-        &self,
-        member: &str,
-        action: &'static str,
-    ) -> anyhow::Result<OpenStep> {
-        let step = OpenStep {
-            number: self.steps.fetch_add(1, Ordering::Relaxed),
-            action,
-            targets: [member.to_owned()],
-        };
-        self.recorder
-            .fault(step.number, action, &step.targets, FaultPhase::Begin, "")
-            .await?;
-        Ok(step)
+    pub(crate) fn next_step(&self) -> usize {
+        self.next_step.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Records the end of a fault, or its failure.
-    pub(crate) async fn end_step(
-        &self,
-        step: OpenStep,
-        error: Option<&anyhow::Error>,
-    ) -> anyhow::Result<()> {
-        let (phase, detail) = match error {
-            Some(error) => (FaultPhase::Failed, format!("{error:#}")),
-            None => (FaultPhase::End, String::new()),
-        };
-        Ok(self
-            .recorder
-            .fault(step.number, step.action, &step.targets, phase, detail)
-            .await?)
+    /// Sets the value of a placeholder.
+    pub(crate) fn set(&self, name: impl Into<String>, value: impl Into<i128>) {
+        lock(&self.names).0.insert(name.into(), value.into());
     }
-}
 
-/// A fault whose end is not recorded yet.
-#[must_use]
-pub(crate) struct OpenStep {
-    pub(crate) number: usize,
-    action: &'static str,
-    targets: [String; 1],
+    pub(crate) fn set_history(&self, state: HistoryState) {
+        if state == HistoryState::Incomplete {
+            self.recorder.omit_own_requests();
+        }
+        self.complete.send_replace(state);
+    }
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -132,61 +158,17 @@ pub(crate) struct Client {
     pub(crate) number: u32,
     pub(crate) admin: Admin,
     pub(crate) shared: Arc<SessionState>,
-    /// The callers by member and user.
-    pub(crate) sessions: HashMap<(String, String), Caller>,
+    sessions: HashMap<Sender, Caller>,
+    /// The connections to the gateway, by member and certificate.
+    gateways: HashMap<(String, String), HttpClient>,
     /// The client's watch streams, each with the number of its member.
     pub(crate) watches: Vec<(u32, mpsc::Sender<Vec<u8>>)>,
 }
 
-/// Whether the connection failed before a response arrived.
-fn is_broken<T>(response: &Result<T, Status>) -> bool {
-    let Err(status) = response else { return false };
-    let Outcome::Error { origin, .. } = error_outcome(status) else {
-        return false;
-    };
-    let broken = origin != ErrorOrigin::Server || status.code() == Code::Unavailable;
-    broken && !messages::is_from_etcd(status.message())
-}
-
-/// Whether a membership change may take effect despite this error.
-fn is_unknown(status: &Status) -> bool {
-    let verdict = classify(RequestKind::Cluster, status.code() as i32, status.message());
-    verdict.class == ErrorClass::Unknown
-}
-
-/// Converts a response for comparison with a second run of the sequence. Returns `None` if it could depend on timing.
-fn definite(line: &Line, response: RawResponse) -> Option<TwinResponse> {
-    let status = match response {
-        Ok(messages) => {
-            return Some(TwinResponse::Accepted(
-                line.call()?.decode(messages.first()?),
-            ));
-        }
-        Err(status) => status,
-    };
-    let by_server = matches!(
-        error_outcome(&status),
-        Outcome::Error {
-            origin: ErrorOrigin::Server,
-            ..
-        }
-    );
-    let by_chance = [
-        Code::DeadlineExceeded,
-        Code::Unavailable,
-        Code::Cancelled,
-        Code::Unauthenticated,
-        Code::Unimplemented,
-    ];
-    (by_server && !by_chance.contains(&status.code()))
-        .then(|| TwinResponse::Rejected(status.message().into()))
-}
-
-pub(crate) fn is_auth(status: &Status) -> bool {
-    let (code, message) = (status.code() as i32, status.message());
-    api::errors::is_permission_denied(code, message)
-        || api::errors::is_invalid_auth_token(code, message)
-        || api::errors::is_user_empty(code, message)
+enum Transport<'a> {
+    /// The encoded message.
+    Grpc(Vec<u8>),
+    Gateway(GatewayRequest<'a>),
 }
 
 /// The member that is expected to exit if `target` is removed. Removing the last voter must be rejected.
@@ -206,46 +188,21 @@ fn mod_revision(txn_response: &[u8]) -> Option<i64> {
     }
 }
 
-struct Reply {
-    response: RawResponse,
-    /// The client's timeout expired, as opposed to a deadline in the store.
-    timed_out: bool,
-}
-
-impl Reply {
-    /// Whether a write may or may not have taken effect.
-    fn is_indefinite(&self) -> bool {
-        self.timed_out || is_broken(&self.response)
-    }
-
-    fn outcome(&self, call: Call) -> Outcome {
-        match &self.response {
-            Ok(messages) => match recorded::response(call, messages) {
-                Some(response) => Outcome::Ok { response },
-                None => Outcome::Error {
-                    code: Code::Unknown as i32,
-                    message: "gauntlet: no answer".into(),
-                    origin: ErrorOrigin::Client,
-                },
-            },
-            Err(status) => match error_outcome(status) {
-                Outcome::Error { code, message, .. } if self.timed_out => Outcome::Error {
-                    code,
-                    message,
-                    origin: ErrorOrigin::Deadline,
-                },
-                outcome => outcome,
-            },
+impl Client {
+    pub(crate) fn new(number: u32, admin: &Admin, shared: &Arc<SessionState>) -> Self {
+        Self {
+            number,
+            admin: admin.clone(),
+            shared: shared.clone(),
+            sessions: HashMap::new(),
+            gateways: HashMap::new(),
+            watches: Vec::new(),
         }
     }
-}
 
-impl Client {
     /// Sends these requests until the session is aborted or a request times out.
-    pub(crate) async fn ask_each<'l>(
-        &mut self,
-        lines: &mut impl Iterator<Item = &'l (usize, &'l Line)>,
-    ) -> anyhow::Result<()> {
+    pub(crate) async fn ask_each(&mut self, lines: Vec<(usize, &Line)>) -> anyhow::Result<()> {
+        let mut lines = lines.iter();
         let keep_sending = |shared: &SessionState| {
             !shared.status().is_aborted() && lock(&shared.timed_out).is_empty()
         };
@@ -261,6 +218,9 @@ impl Client {
                 continue;
             }
             let response = self.send(line).await?;
+            if response.as_ref().is_some_and(is_served) {
+                lock(&self.shared.served).insert(*number);
+            }
             if let (Some(responses), Some(response)) = (&self.shared.responses, response) {
                 // A restart invalidates auth tokens by design, so both twins must log in again at the same points.
                 if response.is_ok() && line.is_to(GrpcService::Auth) {
@@ -309,7 +269,8 @@ impl Client {
         Ok(self.send(line).await?.and_then(Result::ok))
     }
 
-    /// Sends a request, and records it if the history can represent it. Returns `None` for a skipped request or a watch.
+    /// Sends a request, and records it if the history can represent it. Returns `None` for a skipped request, and no
+    /// messages for a watch.
     async fn send(&mut self, line: &Line) -> anyhow::Result<Option<RawResponse>> {
         let call = line
             .call()
@@ -318,10 +279,14 @@ impl Client {
             return Ok(None);
         };
         let status = self.shared.status();
-        if status.skips(call, line.member, self.shared.clients) {
+        let lacks_gateway = line.gateway.is_some() && !self.shared.has_gateway;
+        if lacks_gateway || status.skips(call, line.member, self.shared.clients) {
             return Ok(None);
         }
-        let member = format!("m{}", line.member);
+        if let Some(reply) = self.send_as_login(line).await? {
+            return Ok(Some(reply.response));
+        }
+        let sender = Sender::of(line, status);
         let filled = lock(&self.shared.names).fill(&line.request);
         let message = if self.shared.empty_fields {
             call.encode_with_empty_fields(&filled)
@@ -330,9 +295,9 @@ impl Client {
         };
         let message = message.map_err(anyhow::Error::msg)?;
         if self.send_on_watch_stream(line, &message) {
-            return Ok(None);
+            return Ok(Some(Ok(Vec::new())));
         }
-        let caller = self.caller(&member, status.user(line)).await?;
+        let caller = self.caller(&sender).await?;
         let request = recorded::request(call, &message);
         let was_complete = *self.shared.complete.borrow() == HistoryState::Complete;
         let is_opaque = request.is_none() && (call.writes() || call == Call::RoleGrantPermission);
@@ -341,7 +306,7 @@ impl Client {
             return Ok(None);
         }
         if is_opaque {
-            self.shared.complete.send_replace(HistoryState::Unsure);
+            self.shared.set_history(HistoryState::Unsure);
         }
         let id = match request.filter(|_| was_complete) {
             Some(request) => Some(caller.invoke(self.number, request).await?),
@@ -350,17 +315,27 @@ impl Client {
         if call == Call::Watch {
             self.open_watch(caller.session, line.member, message, id)
                 .await;
-            return Ok(None);
+            return Ok(Some(Ok(Vec::new())));
         }
         let leaving = self.expect_removal(call, &filled).await?;
-        let reply = self.exchange(&caller.session, call, line, message).await?;
+        let transport = match &line.gateway {
+            Some(headers) => Transport::Gateway(GatewayRequest {
+                http: self.gateway(&sender).await?,
+                headers,
+                body: &filled,
+            }),
+            None => Transport::Grpc(message),
+        };
+        let reply = self
+            .exchange(&caller.session, call, line, transport)
+            .await?;
         if is_opaque {
             // A rejected request has changed nothing, but a Lock or Election call may have granted a lease first.
             let is_complete = was_complete
                 && !call.is_lock_or_election()
                 && reply.response.is_err()
                 && !reply.is_indefinite();
-            self.shared.complete.send_replace(if is_complete {
+            self.shared.set_history(if is_complete {
                 HistoryState::Complete
             } else {
                 HistoryState::Incomplete
@@ -374,26 +349,24 @@ impl Client {
             .await?;
         match &response {
             Ok(messages) => self.learn(call, line, &filled, messages),
-            Err(status) => self.handle_error(status, &member).await,
+            Err(status) => self.handle_error(status, &sender).await,
         }
         Ok(Some(response))
     }
 
-    /// Sends an encoded request and waits for its response. Counts it, and notes an unknown write or an unexpected timeout.
+    /// Sends a request and waits for its response. Counts it, and notes an unknown write.
     async fn exchange(
         &self,
         session: &Session,
         call: Call,
         line: &Line,
-        message: Vec<u8>,
+        transport: Transport<'_>,
     ) -> anyhow::Result<Reply> {
         let status = self.shared.status();
-        let step = if call == Call::Defragment {
-            let member = format!("m{}", line.member);
-            Some(self.shared.begin_step(&member, "defragment").await?)
-        } else {
-            None
-        };
+        // Known bugs' signatures look for a defragmentation among the steps.
+        let step = (call == Call::Defragment).then(|| self.shared.next_step());
+        self.record_defragmentation(step, line, FaultPhase::Begin)
+            .await?;
         let until = match call {
             // The stream stays open, but one request has one response.
             _ if call.is_client_streaming() => Until::First,
@@ -401,26 +374,40 @@ impl Client {
             _ => Until::End,
         };
         let (limit, began) = (status.request_timeout(call, line), Instant::now());
-        let result =
-            tokio::time::timeout(limit, session.exchange(&call.path(), message, until)).await;
-        let reply = Reply {
-            timed_out: result.is_err(),
-            response: result
-                .unwrap_or_else(|_| Err(Status::deadline_exceeded("gauntlet: no answer in time"))),
+        let reply = async {
+            match transport {
+                Transport::Grpc(message) => {
+                    Reply::of(session.exchange(&call.path(), message, until).await)
+                }
+                Transport::Gateway(request) => request.send(call, session.token()).await,
+            }
         };
-        if let Some(step) = step {
-            self.shared.end_step(step, None).await?;
-        }
+        let reply = tokio::time::timeout(limit, reply).await;
+        let reply = reply.unwrap_or_else(|_| Reply::timeout());
+        self.record_defragmentation(step, line, FaultPhase::End)
+            .await?;
         // A write to a single member that was killed cannot take effect later.
-        let has_peers = || lock(&self.shared.names).0.contains_key("member2");
-        if call.writes() && (reply.timed_out || is_broken(&reply.response) && has_peers()) {
+        let has_peers = status.members() > 1;
+        if call.writes() && (reply.timed_out || is_broken(&reply.response) && has_peers) {
             lock(&self.shared.status).write_outcome_unknown();
         }
-        if reply.timed_out && !status.expects_timeout(call) {
-            lock(&self.shared.timed_out).push(line.clone());
-        }
-        self.count(call, &reply, began.elapsed());
+        self.count(call, line, &reply, began.elapsed());
         Ok(reply)
+    }
+
+    async fn record_defragmentation(
+        &self,
+        step: Option<usize>,
+        line: &Line,
+        phase: FaultPhase,
+    ) -> anyhow::Result<()> {
+        if let Some(step) = step {
+            let action = FaultAction::Defragment.name();
+            let targets = [format!("m{}", line.member)];
+            let recorder = &self.shared.recorder;
+            recorder.fault(step, action, &targets, phase, "").await?;
+        }
+        Ok(())
     }
 
     /// Updates the harness's member list after a request has removed or promoted a member.
@@ -446,7 +433,11 @@ impl Client {
         Ok(())
     }
 
-    fn count(&self, call: Call, reply: &Reply, took: Duration) {
+    /// Adds a request to the statistics, and notes an unexpected timeout.
+    fn count(&self, call: Call, line: &Line, reply: &Reply, took: Duration) {
+        if reply.timed_out && !self.shared.status().expects_timeout(call) {
+            lock(&self.shared.timed_out).push(line.clone());
+        }
         let which = match reply.response {
             Ok(_) => 0,
             Err(_) if reply.timed_out => 2,
@@ -461,6 +452,7 @@ impl Client {
     /// Updates the session's state, and the values of placeholders such as `$revision`, from a successful response.
     fn learn(&self, call: Call, line: &Line, request: &Value, messages: &[Vec<u8>]) {
         if let Some((user, password)) = line.sets_password() {
+            self.admin.set_password(user, password.to_owned());
             let owner = Credentials::with_password(password);
             lock(&self.shared.passwords).extend(owner.map(|owner| (user.to_owned(), owner)));
         }
@@ -496,8 +488,10 @@ impl Client {
                     names.0.insert("added".into(), added);
                 }
             }
-            Call::AuthEnable => lock(&self.shared.status).set_auth_enabled(true),
-            Call::AuthDisable => lock(&self.shared.status).set_auth_enabled(false),
+            Call::AuthEnable | Call::AuthDisable => {
+                lock(&self.shared.status).set_auth_enabled(call == Call::AuthEnable);
+                self.admin.set_auth_on(call == Call::AuthEnable);
+            }
             _ => {}
         }
     }
@@ -522,9 +516,11 @@ impl Client {
     }
 
     /// Handles a failed request: drops an invalid auth token, and aborts the session if the member has exited.
-    async fn handle_error(&mut self, status: &Status, member: &str) {
-        if is_token_outdated(status.code() as i32, status.message()) {
-            self.sessions.retain(|(of, _), _| of != member);
+    async fn handle_error(&mut self, status: &Status, sender: &Sender) {
+        if is_token_outdated(status.code() as i32, status.message())
+            && let Some(caller) = self.sessions.get_mut(sender)
+        {
+            caller.session.forget_token();
         }
         if !is_broken::<()>(&Err(status.clone())) || self.shared.status().expects_exit() {
             return;
@@ -532,48 +528,12 @@ impl Client {
         let cluster = self.admin.cluster();
         let began = Instant::now();
         while began.elapsed() < END_LIMIT {
-            if !cluster.roster().is_running(member).await {
+            if !cluster.roster().is_running(&sender.member).await {
                 lock(&self.shared.status).abort();
                 return;
             }
             tokio::time::sleep(POLL).await;
         }
-    }
-
-    /// Returns this user's caller, logging in if needed. If the login fails, its requests are anonymous.
-    async fn caller(&mut self, member: &str, user: &str) -> anyhow::Result<Caller> {
-        let key = (member.to_owned(), user.to_owned());
-        let mut caller = match self.sessions.get(&key) {
-            Some(caller) => caller.clone(),
-            None => {
-                let endpoint = self
-                    .admin
-                    .cluster()
-                    .roster()
-                    .client_endpoint(member)
-                    .await?;
-                let recorder = self.shared.recorder.clone();
-                Caller::new(Session::new(&endpoint)?, recorder, member, Some(user))
-            }
-        };
-        if !user.is_empty() && !caller.session.has_token() {
-            let owner = lock(&self.shared.passwords).get(user).cloned();
-            let login = owner
-                .unwrap_or_else(|| Credentials::of(user))
-                .login_as(user);
-            let limit = self.shared.status().login_timeout();
-            // Do not record the login: it would be checked against a history that lacks later password changes.
-            let is_over = *self.shared.complete.borrow() == HistoryState::Incomplete;
-            if is_over {
-                caller.session.call(&login, limit).await;
-            } else {
-                caller
-                    .call(self.number, &login, limit, Retry::Never)
-                    .await?;
-            }
-        }
-        self.sessions.insert(key, caller.clone());
-        Ok(caller)
     }
 }
 
@@ -587,24 +547,5 @@ mod tests {
         let leaves = |name: &str, voters| leaving_member(Some(name.into()), voters).is_some();
         assert!(leaves("m1", &voters) && leaves("m2", &voters[..1]));
         assert!(!leaves("m1", &voters[..1]));
-    }
-
-    #[test]
-    fn only_the_clients_own_timeout_is_recorded_as_its_deadline() {
-        for timed_out in [true, false] {
-            let response = Err(Status::deadline_exceeded("etcdserver: too slow"));
-            let reply = Reply {
-                response,
-                timed_out,
-            };
-            let is_deadline = matches!(
-                reply.outcome(Call::Put),
-                Outcome::Error {
-                    origin: ErrorOrigin::Deadline,
-                    ..
-                }
-            );
-            assert_eq!((is_deadline, reply.is_indefinite()), (timed_out, timed_out));
-        }
     }
 }

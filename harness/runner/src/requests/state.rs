@@ -6,12 +6,15 @@
 use client::calls::Call;
 use serde_json::{Value, json};
 
-use crate::hunter::sequence::{Line, all_keys};
-use runner::judging::expiry::depends_on_keys;
-use runner::workload::member_state::{Difference, MemberState, Part};
+use crate::judging::expiry::depends_on_keys;
+use crate::requests::sequence::{Line, all_keys};
+use crate::workload::member_state::{Difference, MemberState, Part};
 
 /// The placeholder that is compared instead of a response if a member rejects a state query.
 pub(crate) const REFUSED: &str = "refused";
+
+/// A finding quotes no more of a value than this.
+const TEXT_BYTES_MAX: usize = 300;
 
 /// The request for a part, in the JSON of a sequence.
 pub(crate) fn request_for(part: &Part) -> Value {
@@ -25,12 +28,12 @@ pub(crate) fn request_for(part: &Part) -> Value {
 }
 
 /// The initial queries for a member's state.
-pub(crate) fn queries() -> [(Call, Value); 8] {
+pub fn queries() -> [(Call, Value); 8] {
     Part::INITIAL.map(|part| (part.call(), request_for(&part)))
 }
 
 /// The requests to `call` that read back the state that these lines created.
-pub(crate) fn queries_of(call: Call, lines: &[Line]) -> Vec<Line> {
+pub fn queries_of(call: Call, lines: &[Line]) -> Vec<Line> {
     let read_back = |line: &Line| match (line.call()?, call) {
         (Call::LeaseGrant, Call::LeaseTimeToLive) => {
             Some(json!({"ID": line.request["ID"], "keys": true}))
@@ -59,6 +62,19 @@ pub(crate) fn without_volatile_fields(call: Call, mut response: Value) -> Value 
         sort(&mut response);
     }
     response
+}
+
+/// Replaces the end of each long string with a hash, so that large values do not fill the records.
+pub(crate) fn shorten(value: &mut Value) {
+    match value {
+        Value::String(text) if text.len() > TEXT_BYTES_MAX => {
+            let hash = failpoints::fnv1a(text.as_bytes());
+            *text = format!("{text:.TEXT_BYTES_MAX$}… {hash:x}");
+        }
+        Value::Array(list) => list.iter_mut().for_each(shorten),
+        Value::Object(fields) => fields.values_mut().for_each(shorten),
+        _ => {}
+    }
 }
 
 /// Removes intended differences between releases. Only since 3.6 does HashKV return its revision, and does RoleGet list the
@@ -133,7 +149,7 @@ pub(crate) fn differences(
 
 #[cfg(test)]
 mod tests {
-    use runner::workload::member_state::differing_fields;
+    use crate::workload::member_state::differing_fields;
 
     use super::*;
 

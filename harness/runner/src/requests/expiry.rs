@@ -4,12 +4,12 @@
 
 use std::time::Duration;
 
+use crate::judging::expiry::SHORT_TTL;
 use client::calls::Call;
-use runner::judging::expiry::SHORT_TTL;
 use serde_json::{Value, json};
 
-use crate::hunter::client::Client;
-use crate::hunter::sequence::{Line, all_keys};
+use crate::requests::client::Client;
+use crate::requests::sequence::{Line, all_keys};
 
 /// After [`revoke_short_leases`], no lease expires within this time.
 pub(crate) const NO_EXPIRY_WITHIN: Duration = Duration::from_secs(SHORT_TTL as u64 / 2);

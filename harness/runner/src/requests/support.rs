@@ -9,18 +9,19 @@
 //! - Without `validation`, no unusual values are generated.
 //! - Without `lease` or `atomic-expiry`, no leases are used.
 
+use crate::judging::expiry::SHORT_TTL;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use client::calls::{Call, GrpcService};
-use runner::judging::expiry::SHORT_TTL;
+use scenarios::plan::{Plan, StoreKind};
 use scenarios::stores::{Feature, Without};
 use serde_json::{Value, json};
 
-use crate::hunter::sequence::{Line, OPERATIONS, Sequence, Twin};
+use crate::requests::sequence::{Line, OPERATIONS, Sequence, Twin};
 
 /// The prefix of all generated keys if the store cannot read its whole keyspace, or has keys of its own. It is the
 /// prefix of a Kubernetes resource.
-pub(crate) const PREFIX: &str = "/registry/pods/default/";
+pub const PREFIX: &str = "/registry/pods/default/";
 const PREFIX_END: &str = "/registry/pods/default0";
 
 const RANGE_OPTIONS: [&str; 6] = [
@@ -57,7 +58,7 @@ fn required_features(call: Call) -> &'static [Feature] {
 }
 
 /// A transaction as Kubernetes sends it: `operation` if the key's mod revision is `revision`, and otherwise a read.
-pub(crate) fn guarded(key: &Value, revision: &str, operation: Value) -> Value {
+pub fn guarded(key: &Value, revision: &str, operation: Value) -> Value {
     json!({
         "compare": [{"key": key, "target": "MOD", "modRevision": revision}],
         "success": [operation],
@@ -66,7 +67,7 @@ pub(crate) fn guarded(key: &Value, revision: &str, operation: Value) -> Value {
 }
 
 /// Whether a transaction is a create, update or delete in the form that Kubernetes sends.
-fn is_kubernetes_txn(txn: &Value) -> bool {
+pub fn is_kubernetes_txn(txn: &Value) -> bool {
     let key = &txn["compare"][0]["key"];
     let Some(revision) = txn["compare"][0]["modRevision"].as_str() else {
         return false;
@@ -152,12 +153,19 @@ fn has_negative_number(value: &Value) -> bool {
     }
 }
 
+/// Whether the plan's members serve the JSON gateway. Other stores do not declare one.
+pub(crate) fn has_gateway(plan: &Plan) -> bool {
+    let flags = plan.cluster.parsed_flags();
+    let is_disabled = flags.has("enable-grpc-gateway") && !flags.is_on("enable-grpc-gateway");
+    plan.store.kind == StoreKind::Etcd && !is_disabled
+}
+
 /// The part of etcd's API that all stores of a session support.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Support(Without);
+pub struct Support(Without);
 
 impl Support {
-    pub(crate) fn of<'a>(stores: impl IntoIterator<Item = &'a Without>) -> Self {
+    pub fn of<'a>(stores: impl IntoIterator<Item = &'a Without>) -> Self {
         let mut without = Without::default();
         stores
             .into_iter()
@@ -165,18 +173,18 @@ impl Support {
         Self(without)
     }
 
-    pub(crate) fn lacks(&self, feature: Feature) -> bool {
+    pub fn lacks(&self, feature: Feature) -> bool {
         self.0.lacks(feature)
     }
 
-    pub(crate) fn has_call(&self, call: Call) -> bool {
+    pub fn has_call(&self, call: Call) -> bool {
         !required_features(call)
             .iter()
             .any(|feature| self.lacks(*feature))
     }
 
     /// Whether all keys and ranges are within [`PREFIX`].
-    pub(crate) fn is_confined(&self) -> bool {
+    pub fn is_confined(&self) -> bool {
         self.lacks(Feature::AllKeys) || self.lacks(Feature::EmptyStart)
     }
 
@@ -185,7 +193,7 @@ impl Support {
         !self.lacks(Feature::ConsecutiveRevisions) && !self.lacks(Feature::EmptyStart)
     }
 
-    pub(crate) fn has_twin(&self, twin: &Twin) -> bool {
+    pub fn has_twin(&self, twin: &Twin) -> bool {
         match twin {
             Twin::InTxn => !self.lacks(Feature::Txn),
             Twin::InNestedTxn => !self.lacks(Feature::Txn) && !self.lacks(Feature::TxnOptions),
@@ -195,7 +203,7 @@ impl Support {
 
     /// Whether a request means the same in two runs of a sequence, so that the responses can be compared. A request
     /// that names a revision does not if the runs may assign revisions differently.
-    pub(crate) fn is_comparable(&self, line: &Line) -> bool {
+    pub fn is_comparable(&self, line: &Line) -> bool {
         let is_revision = |text: &str| text.contains("$revision") || text.contains("$compacted");
         let names_revision = || {
             line.is_call(Call::Compact)
@@ -206,7 +214,7 @@ impl Support {
 
     /// Removes the response fields that may differ between two runs of a sequence because of features that a store
     /// lacks.
-    pub(crate) fn remove_declared_differences(&self, call: Call, response: &mut Value) {
+    pub fn remove_declared_differences(&self, call: Call, response: &mut Value) {
         if !self.has_repeatable_revisions() {
             remove_recursively(response, &["revision", "modRevision", "createRevision"]);
         }
@@ -220,7 +228,7 @@ impl Support {
 
     /// Whether a request, with its placeholders filled in, is invalid, and the store is declared not to validate
     /// requests as etcd does.
-    pub(crate) fn is_unchecked(
+    pub fn is_unchecked(
         &self,
         call: Call,
         request: &Value,
@@ -237,7 +245,7 @@ impl Support {
             && (has_negative_number(request) || call == Call::Compact && !is_possible())
     }
 
-    pub(crate) fn fit_sequence(&self, sequence: &mut Sequence) {
+    pub fn fit_sequence(&self, sequence: &mut Sequence) {
         sequence.lines = sequence
             .lines
             .iter()
@@ -247,7 +255,7 @@ impl Support {
 
     /// Removes the options that the store lacks from a request. `None` if the request cannot be sent at all. Applying
     /// this twice changes nothing more.
-    pub(crate) fn fit(&self, line: &Line) -> Option<Line> {
+    pub fn fit(&self, line: &Line) -> Option<Line> {
         let mut fitted = line.clone();
         let is_supported =
             |call| self.has_call(call) && self.fit_request(call, &mut fitted.request);
@@ -345,8 +353,7 @@ impl Support {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::hunter::draw;
-    use crate::hunter::sequence::{Setup, all_keys};
+    use crate::requests::sequence::all_keys;
 
     fn support(names: &str) -> Support {
         let names = Vec::from_iter(names.split_whitespace().map(str::to_owned));
@@ -403,24 +410,5 @@ mod tests {
             [true, false, false, true]
         );
         assert!(!is_unchecked("", "10"));
-    }
-
-    #[test]
-    fn a_store_for_kubernetes_gets_its_transactions() {
-        let support =
-            support("txn lease all-keys delete-range details validation range-options auth");
-        let sequence = draw::sequence(&support, 3, Setup::of(1, 1), 200, |_| false);
-        let count = |text: &str| {
-            sequence
-                .text()
-                .lines()
-                .filter(|line| line.contains("KV/Txn") && line.contains(text))
-                .count()
-        };
-        assert!(count("requestPut") > 10 && count("requestDeleteRange") > 0);
-        for line in &sequence.lines {
-            assert_eq!(support.fit(line).as_ref(), Some(line));
-            assert!(!line.is_call(Call::Txn) || is_kubernetes_txn(&line.request));
-        }
     }
 }

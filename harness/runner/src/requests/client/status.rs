@@ -1,4 +1,4 @@
-//! Tracks the state of a hunt session's cluster, which decides each request's timeout, user and whether it is sent.
+//! Tracks the state of a session's cluster, which decides each request's timeout, user and whether it is sent.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use client::calls::Call;
 use serde_json::Value;
 
 use super::QUIET;
-use crate::hunter::sequence::{Fault, Line};
+use crate::requests::sequence::{Fault, Line};
 
 /// Request timeouts: the default, and for requests that process the whole database.
 const LIMIT: Duration = Duration::from_secs(3);
@@ -27,6 +27,9 @@ pub(crate) struct SessionStatus {
     /// Whether losing one more voter would lose quorum.
     quorum_at_risk: bool,
     peer_url_changed: bool,
+    has_joined_member: bool,
+    /// Whether a request has added a member, which is never started and so has no name.
+    has_unstarted_member: bool,
     auth_enabled: bool,
     has_unknown_write: bool,
     aborted: bool,
@@ -46,23 +49,17 @@ impl SessionStatus {
         self.aborted = true;
     }
 
-    /// Clears the abort flag after a joining member has exited, since that exit is expected and the join is retried.
-    pub(crate) fn retry_join(&mut self) {
-        self.aborted = false;
-    }
-
     pub(crate) fn member_joined(&mut self) {
         self.members += 1;
+        self.has_joined_member = true;
     }
 
     pub(crate) fn begin_crash(&mut self) {
         self.crashing = true;
     }
 
-    /// Ends a crash fault. Aborts the session if the member was not `killed`, because it had already exited by itself.
-    pub(crate) fn end_crash(&mut self, killed: bool) {
+    pub(crate) fn end_crash(&mut self) {
         self.crashing = false;
-        self.aborted |= !killed;
     }
 
     pub(crate) fn begin_outage(&mut self, member: u32, fault: Fault) {
@@ -91,6 +88,9 @@ impl SessionStatus {
     ) {
         let spare = spare_voters(response).unwrap_or(1);
         self.aborted |= spare < 0;
+        if let Some(members) = response["members"].as_array() {
+            self.has_unstarted_member = members.iter().any(|member| member["name"].is_null());
+        }
         self.quorum_at_risk = spare == 0;
         self.peer_url_changed |= call == Call::MemberUpdate && targets_running;
     }
@@ -99,6 +99,10 @@ impl SessionStatus {
 impl SessionStatus {
     pub(crate) fn members(self) -> u32 {
         self.members
+    }
+
+    pub(crate) fn is_auth_enabled(self) -> bool {
+        self.auth_enabled
     }
 
     pub(crate) fn is_aborted(self) -> bool {
@@ -122,6 +126,15 @@ impl SessionStatus {
     /// Whether the remaining members would keep quorum and reach each other if one more member failed.
     pub(crate) fn can_spare_member(self) -> bool {
         self.away.is_none() && !self.quorum_at_risk && !self.peer_url_changed
+    }
+
+    /// Whether a new member could start. It needs the names of all others, and asks any of them.
+    pub(crate) fn can_admit_member(self) -> bool {
+        self.away.is_none() && !self.has_unstarted_member && !self.peer_url_changed
+    }
+
+    pub(crate) fn has_joined_member(self) -> bool {
+        self.has_joined_member
     }
 
     /// Whether connections may break because gauntlet is killing a member.
@@ -229,17 +242,12 @@ mod tests {
 
     #[test]
     fn an_exit_is_expected_only_during_a_crash() {
-        for killed in [true, false] {
-            let mut status = SessionStatus::new(3);
-            assert!(!status.expects_exit());
-            status.begin_crash();
-            assert!(status.expects_exit());
-            status.end_crash(killed);
-            assert_eq!(
-                (status.expects_exit(), status.is_aborted()),
-                (false, !killed)
-            );
-        }
+        let mut status = SessionStatus::new(3);
+        assert!(!status.expects_exit());
+        status.begin_crash();
+        assert!(status.expects_exit());
+        status.end_crash();
+        assert!(!status.expects_exit());
     }
 
     #[test]

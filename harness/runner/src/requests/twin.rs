@@ -7,33 +7,73 @@ use std::collections::BTreeMap;
 
 use checker::verdict::{Finding, FindingKind, Guarantee, Kind};
 use client::calls::{Call, GrpcService};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use runner::judging::expiry::SHORT_TTL;
-use runner::workload::member_state::differing_fields;
+use crate::judging::expiry::SHORT_TTL;
+use crate::workload::member_state::differing_fields;
 
-use crate::hunter::sequence::{Fault, Line, Sequence, Setup, Twin};
-use crate::hunter::state;
+use crate::requests::sequence::{Fault, Line, Sequence, Setup, Twin};
+use crate::requests::state;
 
 /// The response to a request, or the error message if it was rejected.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) enum TwinResponse {
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TwinResponse {
     Accepted(Value),
     Rejected(String),
 }
 
 /// Responses that do not depend on timing, by line index.
-pub(crate) type Responses = BTreeMap<usize, TwinResponse>;
+pub type Responses = BTreeMap<usize, TwinResponse>;
+
+/// The responses to a sequence and to its twin, by the index of the line in the sequence.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct TwinRecord {
+    twin: Twin,
+    lines: Vec<Line>,
+    first: Responses,
+    second: Responses,
+}
+
+impl TwinRecord {
+    pub fn new(
+        twin: Twin,
+        mut lines: Vec<Line>,
+        mut first: Responses,
+        mut second: Responses,
+    ) -> Self {
+        for response in first.values_mut().chain(second.values_mut()) {
+            if let TwinResponse::Accepted(body) = response {
+                state::shorten(body);
+            }
+        }
+        for line in &mut lines {
+            state::shorten(&mut line.request);
+        }
+        Self {
+            twin,
+            lines,
+            first,
+            second,
+        }
+    }
+
+    /// The first line whose responses differ, and the violation.
+    pub fn difference(&self) -> Option<(usize, (Guarantee, Finding))> {
+        self.twin.difference(&self.lines, &self.first, &self.second)
+    }
+}
 
 /// The finding kind for two stores whose responses differ.
-pub(crate) const STORES_DIFFER: &str = FindingKind::OtherStore.name();
+pub const STORES_DIFFER: &str = FindingKind::OtherStore.name();
 
 /// The maximum number of restarts added to the second run of a sequence. Each takes as long as a hundred requests.
 const RESTARTS_MAX: usize = 6;
 
 /// Whether responses remain deterministic from this request on: they depend only on earlier requests, not on time or on
 /// random IDs.
-pub(crate) fn is_repeatable(line: &Line) -> bool {
+pub fn is_repeatable(line: &Line) -> bool {
     let number = |field: &str| line.request[field].as_str()?.parse::<i64>().ok();
     let Some(call) = line.call() else {
         return false;
@@ -54,11 +94,7 @@ pub(crate) fn is_repeatable(line: &Line) -> bool {
 impl Twin {
     /// Builds the variant of the sequence for the second run. Each of its lines comes with the index of the original
     /// line.
-    pub(crate) fn of(
-        &self,
-        first: &Sequence,
-        responses: &Responses,
-    ) -> (Sequence, Vec<Option<usize>>) {
+    pub fn of(&self, first: &Sequence, responses: &Responses) -> (Sequence, Vec<Option<usize>>) {
         let mut lines = Vec::new();
         let every = first.lines.len().div_ceil(RESTARTS_MAX);
         for (number, line) in first.lines.iter().enumerate() {
@@ -94,7 +130,7 @@ impl Twin {
     }
 
     /// Describes how the second run of the sequence differs from the first, as a phrase that can follow a verb.
-    pub(crate) fn describe(&self) -> String {
+    pub fn describe(&self) -> String {
         match self {
             Self::InTxn => "when requests are sent in a transaction".into(),
             Self::InNestedTxn => "when requests are sent in a nested transaction".into(),
@@ -106,7 +142,7 @@ impl Twin {
     }
 
     /// The first request whose responses differ. Nothing is compared after a request whose outcome is unknown.
-    pub(crate) fn difference(
+    fn difference(
         &self,
         lines: &[Line],
         first: &Responses,
@@ -186,7 +222,7 @@ fn reason(refusal: &str) -> String {
 }
 
 /// The part of a response that must be equal on both clusters, unwrapped from `depth` transactions.
-pub(crate) fn comparable(call: Call, response: &Value, depth: usize) -> Value {
+pub fn comparable(call: Call, response: &Value, depth: usize) -> Value {
     // Tokens and member IDs differ between clusters.
     if call == Call::Authenticate || call.service() == GrpcService::Maintenance {
         return Value::Null;
