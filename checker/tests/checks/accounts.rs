@@ -594,3 +594,21 @@ fn a_token_does_not_outlive_a_change_of_its_password() {
         assert_eq!(found, expected, "case {index}");
     }
 }
+
+#[test]
+fn a_certificate_without_a_name_is_a_login_that_allows_no_key() {
+    for (request, has_certificates, is_violation) in [
+        (Request::LeaseRevoke { id: 7 }, false, true),
+        (Request::LeaseRevoke { id: 7 }, true, false),
+        (put("a", "v"), true, true),
+    ] {
+        let mut sim = cluster();
+        sim.client("m1", None, request, &[], End::Ok);
+        let mut conformance = Conformance::full();
+        if has_certificates {
+            conformance.flags.push("--client-cert-auth=true".into());
+        }
+        let kinds = kinds_in(&sim.records(), conformance);
+        assert_eq!(!kinds.is_empty(), is_violation, "{kinds}");
+    }
+}

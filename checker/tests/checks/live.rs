@@ -107,6 +107,38 @@ fn a_hang_is_a_violation_even_if_liveness_was_never_probed() {
     }
 }
 
+#[test]
+fn a_stall_of_generated_requests_is_a_violation_after_it_is_read_back() {
+    use checker::history::{Stall, StallCause, StalledRequest};
+    let request = StalledRequest {
+        call: "KV/Put".into(),
+        follows_membership_change: false,
+    };
+    for (cause, text) in [
+        (
+            StallCause::Request(request.clone()),
+            "KV/Put gets no response",
+        ),
+        (
+            StallCause::AfterRequest(request),
+            "stops responding after KV/Put",
+        ),
+        (
+            StallCause::Recovery("m2".into()),
+            "m2 does not serve after a restart",
+        ),
+    ] {
+        let line =
+            serde_json::to_string(&ObservationRecord::Stall(Stall { at: 1, cause })).unwrap();
+        let mut recorded = Recorded::default();
+        recorded
+            .observations
+            .list
+            .push(serde_json::from_str(&line).unwrap());
+        says(&expect(&recorded, Live, Violated), &[text]);
+    }
+}
+
 fn starved(member: &str, mut recorded: Recorded) -> Recorded {
     let members = vec![member.into()];
     let starved = ObservationRecord::Starved { at: 1, members };

@@ -138,6 +138,23 @@ fn a_comparison_withholds_the_requests_that_crash_a_build() {
 
 #[test]
 #[ignore = "slow"]
+fn a_suite_withholds_the_generated_requests_that_crash_a_store() {
+    // A name that the covering requests use before they defragment.
+    const NAME: &str = "nobody";
+    let dir = TestDir::new();
+    write_crashing_requests(&dir, "unused.jsonl");
+    let job = "requests-cluster --store cmd-file:new.toml --seed 1";
+    let printed = run_failing_job(&dir, job);
+    assert!(printed.contains("gauntlet-withheld-"), "{printed}");
+    assert_eq!(files_with(&dir, "runs job.log", NAME), "");
+    assert!(files_with(&dir, "tmp", NAME).contains("requests.jsonl"));
+
+    run_failing_job(&dir, &format!("{job} --private-out --out private"));
+    assert!(files_with(&dir, "private", NAME).contains("requests.jsonl"));
+}
+
+#[test]
+#[ignore = "slow"]
 fn the_nightly_hunt_withholds_the_requests_of_a_new_crash() {
     let dir = TestDir::new();
     // The hunt begins by replaying this finding, so it is certain to crash the store.

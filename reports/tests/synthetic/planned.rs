@@ -86,6 +86,7 @@ pub fn plan(shape: Shape) -> Plan {
         more_rounds: None,
         reached_ms: None,
         traffic: TrafficPlan {
+            requests: None,
             watchers: Vec::new(),
             time_ms: 8_000,
             request_timeout_ms: 2_000,

@@ -144,6 +144,8 @@ fn flips(plan: &Plan) -> Vec<usize> {
 
 #[cfg(test)]
 mod tests {
+    use semver::Version;
+
     use checker::run::ApiArea;
 
     use super::*;

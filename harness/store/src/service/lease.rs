@@ -79,6 +79,7 @@ impl pb::lease_server::Lease for LeaseService {
         request: Request<pb::LeaseTimeToLiveRequest>,
     ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
         let caller = admit(&self.0, &request, false)?;
+        self.0.logged_in(&caller).await?;
         let response = time_to_live(&self.0, &caller, request.get_ref()).await?;
         Ok(Response::new(response))
     }

@@ -63,6 +63,7 @@ impl Simulation {
             about: String::new(),
             releases: Vec::new(),
             passed_over: Vec::new(),
+            generates_requests: false,
             file: String::new(),
             text: String::new(),
             origin: scenarios::ScenarioOrigin::File,
