@@ -31,9 +31,8 @@ use crate::history::{
     Phase, ProcessEventKind, Purpose, Request, Response, StallCause, StalledRequest,
     time_allowance,
 };
-use crate::known::AFTER_MEMBERSHIP_CHANGE;
 use crate::run::{Class, OptionalRule, Run, class_of, error_text};
-use crate::verdict::{Finding, FindingKind, Kind};
+use crate::verdict::{AFTER_MEMBERSHIP_CHANGE, Finding, FindingKind, Kind};
 
 /// The time that a cluster has to serve again after healing, unless its data is large.
 const LIMIT_NS: u64 = 30_000_000_000;

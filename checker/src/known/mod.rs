@@ -50,5 +50,5 @@ pub use likeness::Likeness;
 pub(crate) use members::{Members, Names, involved, leader_before, with_copies};
 pub use preconditions::{PRECONDITIONS, Precondition, writes_with_rejectable_read};
 pub(crate) use preconditions::{loses_power, select_effects, select_preconditions};
-pub use signature::{AFTER_MEMBERSHIP_CHANGE, Signature};
+pub use signature::Signature;
 pub use target::{Relation, Target};

@@ -8,11 +8,9 @@ use super::releases::Scope;
 use crate::history::words::quote;
 use crate::history::{DefectSymptom, EventKind};
 use crate::run::Run;
-use crate::verdict::{DATA_RACE, FAILURE_BRANCH, Finding, FindingKind, Guarantee, Kind};
-
-/// A value in [`Kind::options`] of a finding from `gauntlet hunt`. It says that a membership change was sent earlier in
-/// the same session.
-pub const AFTER_MEMBERSHIP_CHANGE: &str = "after_membership_change";
+use crate::verdict::{
+    AFTER_MEMBERSHIP_CHANGE, DATA_RACE, FAILURE_BRANCH, Finding, FindingKind, Guarantee, Kind,
+};
 
 /// The `what` of a signature that describes a defect. No finding has this kind.
 const DEFECT: &str = "defect";

@@ -280,6 +280,10 @@ pub struct Kind {
 /// which does far less harm than a write whose comparison is false.
 pub(crate) const FAILURE_BRANCH: &str = "failure_branch";
 
+/// A value in [`Kind::options`] of a finding about a generated request. It says that a membership change was sent
+/// earlier in the same run.
+pub const AFTER_MEMBERSHIP_CHANGE: &str = "after_membership_change";
+
 /// The [`Kind::field`] of a `fatal-line` finding that is a report of Go's race detector.
 pub(crate) const DATA_RACE: &str = "data_race";
 

@@ -3,6 +3,7 @@
 //! Each module uses only those before it:
 //!
 //! * [`system`] is the terminal, signals and output files, and `log_lines` the format of members' logs;
+//! * `gateway` is the format of the JSON gateway, and [`sequence`] that of generated requests;
 //! * [`dialect`] prepares the records of a store that differs from etcd;
 //! * [`judging`] checks a run directory and writes its report, without a cluster;
 //! * [`cluster`] starts and stops members, and [`subject`] finds the store that they run;
@@ -36,12 +37,13 @@ pub mod campaign;
 pub mod cluster;
 pub mod crash;
 pub mod dialect;
+mod gateway;
 pub mod judging;
 pub mod log_lines;
 pub mod nemesis;
-pub mod requests;
 pub mod run;
 pub mod sealer;
+pub mod sequence;
 pub mod subject;
 pub mod survey;
 pub mod system;

@@ -44,7 +44,7 @@ pub fn by_design(guarantee: Guarantee, finding: &Finding) -> Option<&'static str
 
 #[cfg(test)]
 mod tests {
-    use checker::known::AFTER_MEMBERSHIP_CHANGE;
+    use checker::verdict::AFTER_MEMBERSHIP_CHANGE;
     use checker::verdict::{FindingKind, Kind};
 
     use super::*;

@@ -7,8 +7,8 @@ use checker::verdict::{Finding, FindingKind, Guarantee, Kind};
 use client::calls::Call;
 
 use super::{expiry, read_optional_json};
-use crate::requests::state;
-use crate::requests::twin::TwinRecord;
+use crate::judging::state;
+use crate::judging::twin::TwinRecord;
 use crate::system::usage::usage;
 use crate::workload::member_state::{Difference, MemberState};
 

@@ -31,9 +31,11 @@ mod results;
 pub mod sealed;
 pub mod search;
 mod segment;
+pub mod state;
 mod story;
 mod target;
 mod test_record;
+pub mod twin;
 mod wal;
 mod wrong_writes;
 

@@ -14,6 +14,7 @@ mod outcome;
 mod phases;
 mod planned_traffic;
 pub mod progress;
+pub mod requests;
 pub mod run_dir;
 mod search_status;
 mod stored_revisions;
@@ -48,8 +49,8 @@ use crate::cluster::{self, Cluster, Program, ReachProbe, SERVICES_DIR, free_byte
 use crate::crash::{self, Focus};
 use crate::judging::{StoredRun, sealed};
 use crate::nemesis::Tally;
-use crate::requests::sequence::CERTIFICATES;
 use crate::run::progress::Progress;
+use crate::sequence::CERTIFICATES;
 use crate::system::capacity::MEMBER_BYTES;
 use crate::system::deadline::{self, Deadline};
 use crate::system::signals;

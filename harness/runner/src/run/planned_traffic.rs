@@ -16,7 +16,7 @@ use super::phases::{LiveRun, TrafficEnd, Workload, conduct};
 use super::progress::Progress;
 use crate::crash::Focus;
 use crate::nemesis::{ClientControl, Nemesis, Schedule, Tally};
-use crate::requests::cover;
+use crate::run::requests::cover;
 use crate::sealer::Sealer;
 use crate::workload::admin::Admin;
 use crate::workload::traffic::{BudgetPace, Cleanup, ClientPool, Gate, Shared};

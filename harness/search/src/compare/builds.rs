@@ -9,7 +9,7 @@ use runner::campaign::suite::no_scenario_for_bug;
 use runner::campaign::withheld::PrivateDirs;
 use runner::campaign::{Cell, PreparedRun, planting};
 use runner::cluster::Template;
-use runner::requests::sequence::{Sequence, Setup};
+use runner::sequence::{Sequence, Setup};
 use runner::subject::{SHRINK_LEFT_OUT, Subject};
 use scenarios::Scenario;
 use scenarios::plan::{Omission, StoreKind};

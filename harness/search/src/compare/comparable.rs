@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 
 use checker::history::words::count;
 use reports::suite::comparison::DifferenceKind;
-use runner::requests::sequence::Sequence;
+use runner::sequence::Sequence;
 
 use crate::compare::builds::{BASE, BUILD_NAMES, NEW};
 use crate::compare::harm::is_fault_in_any_release;

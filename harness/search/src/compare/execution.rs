@@ -10,9 +10,9 @@ use failpoints::disk::Metadata;
 use runner::campaign::resolution::WITHOUT_DELAYS;
 use runner::campaign::{PreparedRun, runtime};
 use runner::crash::{Focus, KeptResult};
-use runner::requests::sequence::Sequence;
 use runner::run::progress::Progress;
 use runner::run::{Controls, Interrupted, restart_kept};
+use runner::sequence::Sequence;
 use runner::system::console::causes;
 use scenarios::{Scenario, bugs};
 

@@ -53,8 +53,8 @@ use runner::campaign::running::Running;
 use runner::campaign::shard::Shard;
 use runner::campaign::withheld::PrivateDirs;
 use runner::campaign::{self, Jobs};
-use runner::requests::sequence::Sequence;
 use runner::run::{Controls, Interrupted};
+use runner::sequence::Sequence;
 use runner::subject::Subject;
 use runner::system::deadline;
 use scenarios::Scenario;
@@ -230,7 +230,7 @@ pub fn covering_sequence(
         return Ok(None);
     }
     Ok(Some(
-        runner::requests::cover::Cover::of(&run.plan)?.sequence,
+        runner::run::requests::cover::Cover::of(&run.plan)?.sequence,
     ))
 }
 

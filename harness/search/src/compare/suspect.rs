@@ -8,7 +8,7 @@ use checker::measure::Unit;
 use checker::verdict::Guarantee;
 use reports::suite::comparison::record::RecordedFailure;
 use reports::suite::comparison::{DifferenceKind, Effect};
-use runner::requests::sequence::Sequence;
+use runner::sequence::Sequence;
 use serde_json::Value;
 
 use crate::compare::builds::{BASE, BUILD_NAMES, NEW};

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use runner::campaign::PreparedRun;
-use runner::requests::sequence::Sequence;
+use runner::sequence::Sequence;
 use runner::system::console::causes;
 use scenarios::Scenario;
 use scenarios::plan::{Action, Plan};

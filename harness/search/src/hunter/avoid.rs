@@ -8,7 +8,7 @@ use client::calls::Call;
 use serde_json::{Value, json};
 
 use crate::hunter::draw;
-use runner::requests::sequence::{Line, LineAction, Sequence, Setup};
+use runner::sequence::{Line, LineAction, Sequence, Setup};
 
 /// A shrunk sequence of at most this many requests and faults is assumed to trigger only one bug.
 pub(crate) const FEW: usize = 4;

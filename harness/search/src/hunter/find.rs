@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::hunter::markdown::escape_controls;
 use crate::hunter::sign::Sighting;
 use crate::hunter::symptom;
-use runner::requests::sequence::Sequence;
+use runner::sequence::Sequence;
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reproducer {
@@ -19,7 +19,7 @@ pub enum Reproducer {
     Scenario(String),
 }
 
-pub(crate) use runner::requests::sequence::REQUESTS;
+pub(crate) use runner::sequence::REQUESTS;
 pub(crate) const SCENARIO: &str = "scenario.toml";
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -23,7 +23,7 @@ use crate::hunter::script::PROTOSET;
 use crate::hunter::symptom::Symptom;
 use crate::hunter::withheld::{WithheldFindings, must_withhold};
 use runner::campaign::withheld::link_all;
-use runner::requests::sequence::Sequence;
+use runner::sequence::Sequence;
 
 const FIND: &str = "find.json";
 
@@ -290,7 +290,7 @@ fn remove_files(dir: &Path) -> std::io::Result<()> {
 mod tests {
     use super::*;
     use crate::hunter::find::ReproductionRate;
-    use runner::requests::sequence::{Line, Setup};
+    use runner::sequence::{Line, Setup};
 
     #[test]
     fn long_reproducer_with_eight_clients_is_superseded_by_one_with_a_single_client() {

@@ -22,7 +22,7 @@ use crate::hunter::session::{HuntRunner, Session};
 use crate::hunter::shrink::shrink_reliably;
 use crate::hunter::symptom;
 use crate::hunter::worker::run_session;
-use runner::requests::sequence::Sequence;
+use runner::sequence::Sequence;
 
 /// Time limits for shrinking one finding. A known bug gets less time: shrinking only has to identify the request that
 /// later sessions should avoid.

@@ -2,7 +2,7 @@
 //! need a scenario.
 //!
 //! - [`draw`] generates a sequence of requests from etcd's protobuf descriptors.
-//! - [`session`] runs it, and its twin, as a workload of [`runner::requests`]. [`shrink`] reduces a failing sequence.
+//! - [`session`] runs it, and its twin, as a workload of [`runner::run::requests`]. [`shrink`] reduces a failing sequence.
 //! - [`places`] lists the functions that traffic reaches, so that each can be paused in turn.
 //! - [`finds`] stores one finding ([`find`]) per cause, with a [`page`] and a [`script`]. Intended behaviour is not stored.
 //! - [`issue`] writes the same page for the failure of a plan, with a script of that plan.

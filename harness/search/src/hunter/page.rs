@@ -13,9 +13,9 @@ use crate::hunter::launch::Launch;
 use crate::hunter::markdown;
 use crate::hunter::markdown::{bug_names, escape_controls, text_block};
 use crate::hunter::script::{FIND_CRASH, script};
-use runner::requests::sequence::{Fault, Line, Sequence, Twin};
-use runner::requests::state;
-use runner::requests::twin::Responses;
+use runner::judging::state;
+use runner::judging::twin::Responses;
+use runner::sequence::{Fault, Line, Sequence, Twin};
 
 pub(crate) const RUN_WITH_CURL: &str = "Run this with bash, with `etcd` and `curl` on the path.";
 pub(crate) const GUARANTEES: &str = "https://etcd.io/docs/latest/learning/api_guarantees/";
@@ -272,7 +272,7 @@ mod tests {
             ..HuntFinding::default()
         };
         let sequence = Sequence {
-            setup: runner::requests::sequence::Setup::of(1, 1),
+            setup: runner::sequence::Setup::of(1, 1),
             lines: vec![Line::new(Call::Put, serde_json::json!({"key": "YQ=="}))],
         };
         let page = page(&finding, &Reproducer::Requests(sequence), "", None);

@@ -16,7 +16,7 @@ use semver::Version;
 use serde_json::Value;
 
 use crate::hunter::launch::{ETCD_FLAGS, Launch};
-use runner::requests::sequence::{Fault, Line, LineAction, Placeholders, Sequence};
+use runner::sequence::{Fault, Line, LineAction, Placeholders, Sequence};
 
 const BEGIN: &str = r#"cd "$(mktemp -d)"; trap 'kill -9 $(jobs -p) 2> /dev/null' EXIT
 base=${PORT:-23790}

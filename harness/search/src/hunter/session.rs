@@ -25,11 +25,11 @@ use scenarios::{Overrides, Scenario};
 use crate::hunter::find::{REQUESTS, Reproducer};
 use crate::hunter::sign::Sighting;
 use runner::judging::expiry::SHORT_TTL;
-pub(crate) use runner::requests::Tally;
-use runner::requests::sequence::{CERTIFICATE_FLAGS, Fault, Line, Sequence, Setup, Twin};
-use runner::requests::support::{PREFIX, Support};
-use runner::requests::twin::{Responses, TwinRecord, TwinResponse};
-use runner::requests::{CheckMode, SessionEnd, send_sequence};
+use runner::judging::twin::{Responses, TwinRecord, TwinResponse};
+pub(crate) use runner::run::requests::Tally;
+use runner::run::requests::support::{PREFIX, Support};
+use runner::run::requests::{CheckMode, SessionEnd, send_sequence};
+use runner::sequence::{CERTIFICATE_FLAGS, Fault, Line, Sequence, Setup, Twin};
 
 /// The base scenario of every session. Its cluster settings are overridden.
 const PLAN: &str = r#"
@@ -297,7 +297,7 @@ impl HuntRunner {
             && sequence
                 .lines
                 .iter()
-                .all(runner::requests::twin::is_repeatable);
+                .all(runner::judging::twin::is_repeatable);
         first.update_verdict();
         let record = TwinRecord::new(
             twin.clone(),

@@ -5,7 +5,7 @@ use std::time::Instant;
 use client::calls::{Call, GrpcService};
 use serde_json::{Value, json};
 
-use runner::requests::sequence::{Fault, Line, LineAction, OPERATIONS, Sequence, Setup};
+use runner::sequence::{Fault, Line, LineAction, OPERATIONS, Sequence, Setup};
 
 use crate::reduce::{Accepts, Search, Stop};
 

@@ -10,13 +10,13 @@ use serde_json::{Value, json};
 
 use crate::hunter::draw;
 use crate::hunter::session::{HuntRunner, Session};
-use runner::requests::CheckMode;
-use runner::requests::avoid::is_among;
-use runner::requests::sequence::{Fault, Line, Sequence, Setup};
-use runner::requests::state;
-use runner::requests::support::Support;
-use runner::requests::twin;
-use runner::requests::twin::TwinResponse;
+use runner::judging::state;
+use runner::judging::twin;
+use runner::judging::twin::TwinResponse;
+use runner::run::requests::CheckMode;
+use runner::run::requests::avoid::is_among;
+use runner::run::requests::support::Support;
+use runner::sequence::{Fault, Line, Sequence, Setup};
 
 const REQUESTS: usize = 300;
 /// The JSON keys that represent an error response, and a missing response, in a transcript.

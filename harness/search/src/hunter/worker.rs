@@ -27,10 +27,10 @@ use crate::hunter::find::Reproducer;
 use crate::hunter::schedule::HuntOptions;
 use crate::hunter::session::{HuntRunner, Session};
 use crate::hunter::sign::Sighting;
-use runner::requests::avoid::{is_among, is_unattributable};
-use runner::requests::sequence::{Fault, Line, Sequence, Setup, Twin};
-use runner::requests::support::Support;
-use runner::requests::twin;
+use runner::judging::twin;
+use runner::run::requests::avoid::{is_among, is_unattributable};
+use runner::run::requests::support::Support;
+use runner::sequence::{Fault, Line, Sequence, Setup, Twin};
 
 const REQUESTS: usize = 400;
 

@@ -7,8 +7,8 @@ use crate::hunter::session::HuntRunner;
 use checker::verdict::{Exit, Verdict};
 use runner::campaign::exit_code::exit_of;
 use runner::judging;
-use runner::requests::sequence::Sequence;
 use runner::run::{Outcome, StoreFailed};
+use runner::sequence::Sequence;
 use runner::system::console::causes;
 use runner::system::usage::usage;
 

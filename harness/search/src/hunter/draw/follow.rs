@@ -6,7 +6,7 @@ use client::rpc::recorded;
 use serde_json::{Value, json};
 
 use super::{COMMIT_LATE, COMPACT_SLOWLY, FEW_KEYS, Generator, TAKEN_URL, base64};
-use runner::requests::sequence::{Fault, Line, all_keys};
+use runner::sequence::{Fault, Line, all_keys};
 
 /// The number of requests to send while a member is unavailable, so that it needs a snapshot to catch up.
 const BEHIND: usize = 80;

@@ -4,8 +4,8 @@ use client::calls::Call;
 use serde_json::{Value, json};
 
 use super::{Generator, base64};
-use runner::requests::sequence::Line;
-use runner::requests::support::guarded;
+use runner::run::requests::support::guarded;
+use runner::sequence::Line;
 
 impl Generator {
     /// Creates a key, or writes it on condition of a mod revision that may be outdated.
@@ -49,8 +49,8 @@ impl Generator {
 
 #[cfg(test)]
 mod tests {
-    use runner::requests::sequence::Setup;
-    use runner::requests::support::{Support, is_kubernetes_txn};
+    use runner::run::requests::support::{Support, is_kubernetes_txn};
+    use runner::sequence::Setup;
     use scenarios::stores::Without;
 
     use super::*;

@@ -22,10 +22,10 @@ use scenarios::stores::Feature;
 use scenarios::stream::Stream;
 use serde_json::{Value, json};
 
-use runner::requests::avoid::is_recorded;
-use runner::requests::sequence::{Fault, Line, Sequence, Setup, Twin, base64};
-use runner::requests::support::Support;
-use runner::requests::{state, twin};
+use runner::judging::{state, twin};
+use runner::run::requests::avoid::is_recorded;
+use runner::run::requests::support::Support;
+use runner::sequence::{Fault, Line, Sequence, Setup, Twin, base64};
 
 /// The names of the generated users and roles; the first of each is root.
 const USERS: [&str; 3] = ["root", "alice", "bob"];
@@ -499,7 +499,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use prost_reflect::MessageDescriptor;
-    use runner::requests::sequence::Placeholders;
+    use runner::sequence::Placeholders;
 
     use super::*;
 
@@ -613,7 +613,7 @@ mod tests {
             .windows(2)
             .filter(|two| two[0].fault() == Some(Fault::Heal));
         let (all, asked) = healed.fold((0, 0), |(all, asked), two| {
-            let read = Line::new(Call::Range, runner::requests::sequence::all_keys());
+            let read = Line::new(Call::Range, runner::sequence::all_keys());
             let member = two[0].member;
             (
                 all + 1,

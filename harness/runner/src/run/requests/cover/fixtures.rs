@@ -5,7 +5,7 @@ use client::rpc::Credentials;
 use serde_json::{Value, json};
 
 use super::builder::{Builder, NEW_VALUE};
-use crate::requests::sequence::{Line, all_keys, base64};
+use crate::sequence::{Line, all_keys, base64};
 
 pub(super) const FIRST_KEY: &str = "o/a";
 pub(super) const THIRD_KEY: &str = "o/c";

@@ -26,11 +26,11 @@ use scenarios::plan::Plan;
 use scenarios::stores::Without;
 
 use self::builder::Builder;
-use super::sequence::{CERTIFICATE_FLAGS, Sequence, Setup};
 use super::support::Support;
 use super::{CheckMode, send_sequence};
 use crate::nemesis::Tally;
 use crate::run::progress::Progress;
+use crate::sequence::{CERTIFICATE_FLAGS, Sequence, Setup};
 use crate::workload::admin::Admin;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,8 +8,8 @@ use crate::judging::expiry::SHORT_TTL;
 use client::calls::Call;
 use serde_json::{Value, json};
 
-use crate::requests::client::Client;
-use crate::requests::sequence::{Line, all_keys};
+use crate::run::requests::client::Client;
+use crate::sequence::{Line, all_keys};
 
 /// After [`revoke_short_leases`], no lease expires within this time.
 pub(crate) const NO_EXPIRY_WITHIN: Duration = Duration::from_secs(SHORT_TTL as u64 / 2);

@@ -10,7 +10,7 @@ use super::fixtures::{
     FIRST_KEY, KEYS_END, LEASE, LOCK, MISSING_KEY, MISSING_LEASE, MISSING_NAME, ROLE, THIRD_KEY,
     USER, lock_key, password,
 };
-use crate::requests::sequence::base64;
+use crate::sequence::base64;
 
 /// The longest TTL that etcd grants, in seconds.
 const TTL_MAX: i64 = 9_000_000_000;

@@ -10,7 +10,7 @@ use super::fixtures::{
     FIRST_KEY, Fixture, KEYS_END, LEASE, MISSING_KEY, MISSING_LEASE, delete, put, put_with,
     read_all,
 };
-use crate::requests::sequence::{Line, base64};
+use crate::sequence::{Line, base64};
 
 /// A key that keeps its value while the transactions are sent.
 const CONSTANT_KEY: &str = "o/constant";

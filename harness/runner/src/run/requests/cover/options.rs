@@ -7,7 +7,7 @@ use super::CaseKind;
 use super::builder::Builder;
 use super::fields::{fields_of, usual_request};
 use super::fixtures::{FIRST_KEY, Fixture, MISSING_KEY, THIRD_KEY, delete, put};
-use crate::requests::sequence::Line;
+use crate::sequence::Line;
 
 /// The share of the reads and writes of keys that are sent in a transaction.
 const TRANSACTION_SHARE: f64 = 0.25;

@@ -11,8 +11,8 @@ use scenarios::Trigger;
 use scenarios::bugs::{self, AvoidedRequests};
 use scenarios::plan::Plan;
 
-use super::sequence::{Line, Placeholders};
 use crate::cluster::tls::MEMBER_NAME;
+use crate::sequence::{Line, Placeholders};
 
 /// The requests that would trigger a known bug of a plan's store in every run.
 pub(super) struct KnownTriggers {

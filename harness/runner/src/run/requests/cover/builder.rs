@@ -8,9 +8,9 @@ use scenarios::stream::Stream;
 use serde_json::{Value, json};
 
 use super::{Case, CaseKind};
-use crate::requests::avoid::{KnownTriggers, is_recorded};
-use crate::requests::sequence::{Fault, Line, Setup, base64};
-use crate::requests::support::{Support, has_gateway};
+use crate::run::requests::avoid::{KnownTriggers, is_recorded};
+use crate::run::requests::support::{Support, has_gateway};
+use crate::sequence::{Fault, Line, Setup, base64};
 
 /// Stands for a value that no other request writes, by which the checker identifies the write. It is valid base64.
 pub(super) const NEW_VALUE: &str = "bmV3";

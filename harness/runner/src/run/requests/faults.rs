@@ -8,9 +8,9 @@ use futures_util::future::join;
 use scenarios::plan::{Action, Cut, Shape, Target};
 
 use super::client::{POLL, SessionState, lock};
-use super::sequence::{Fault, Line, all_keys};
 use super::workload::LiveSession;
 use crate::nemesis::Nemesis;
+use crate::sequence::{Fault, Line, all_keys};
 
 const WAIT: Duration = Duration::from_millis(500);
 

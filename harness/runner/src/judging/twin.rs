@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 use crate::judging::expiry::SHORT_TTL;
 use crate::workload::member_state::differing_fields;
 
-use crate::requests::sequence::{Fault, Line, Sequence, Setup, Twin};
-use crate::requests::state;
+use crate::judging::state;
+use crate::sequence::{Fault, Line, Sequence, Setup, Twin};
 
 /// The response to a request, or the error message if it was rejected.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

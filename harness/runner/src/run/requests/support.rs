@@ -17,7 +17,7 @@ use scenarios::plan::{Plan, StoreKind};
 use scenarios::stores::{Feature, Without};
 use serde_json::{Value, json};
 
-use crate::requests::sequence::{Line, OPERATIONS, Sequence, Twin};
+use crate::sequence::{Line, OPERATIONS, Sequence, Twin};
 
 /// The prefix of all generated keys if the store cannot read its whole keyspace, or has keys of its own. It is the
 /// prefix of a Kubernetes resource.
@@ -353,7 +353,7 @@ impl Support {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::requests::sequence::all_keys;
+    use crate::sequence::all_keys;
 
     fn support(names: &str) -> Support {
         let names = Vec::from_iter(names.split_whitespace().map(str::to_owned));

@@ -6,8 +6,8 @@ use client::calls::Call;
 use client::rpc::{error_outcome, recorded};
 use tonic::{Code, Status};
 
-use crate::requests::sequence::Line;
-use crate::requests::twin::TwinResponse;
+use crate::judging::twin::TwinResponse;
+use crate::sequence::Line;
 
 /// The messages of a response, or the error.
 pub(super) type RawResponse = Result<Vec<Vec<u8>>, Status>;

@@ -7,7 +7,7 @@ use client::calls::Call;
 use serde_json::{Value, json};
 
 use crate::judging::expiry::depends_on_keys;
-use crate::requests::sequence::{Line, all_keys};
+use crate::sequence::{Line, all_keys};
 use crate::workload::member_state::{Difference, MemberState, Part};
 
 /// The placeholder that is compared instead of a response if a member rejects a state query.

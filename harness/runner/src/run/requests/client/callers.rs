@@ -10,7 +10,7 @@ use client::rpc::{Credentials, Endpoint, Session};
 use tonic::Status;
 
 use super::{Client, HistoryState, Reply, SessionStatus, lock};
-use crate::requests::sequence::Line;
+use crate::sequence::Line;
 
 /// A request's member and credentials.
 #[derive(Clone, PartialEq, Eq, Hash)]

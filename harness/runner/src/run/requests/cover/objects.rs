@@ -13,7 +13,7 @@ use super::fixtures::{
     get_user, grant, grant_permission, grant_role, new_peer_url, password, put, put_with, read_all,
     revoke, time_to_live,
 };
-use crate::requests::sequence::{Line, base64};
+use crate::sequence::{Line, base64};
 
 /// An object that no other pair uses.
 struct Object {

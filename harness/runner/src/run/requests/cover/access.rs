@@ -10,7 +10,7 @@ use super::builder::{Builder, optional_headers};
 use super::fields::usual_request;
 use super::fixtures::{FIRST_KEY, Fixture, add_user, grant_role, put};
 use crate::cluster::tls::MEMBER_NAME;
-use crate::requests::sequence::{CERTIFICATES, Line};
+use crate::sequence::{CERTIFICATES, Line};
 
 /// The user without any role.
 const GUEST: &str = CERTIFICATES[0];

@@ -6,7 +6,7 @@ use client::calls::Call;
 use serde_json::Value;
 
 use super::QUIET;
-use crate::requests::sequence::{Fault, Line};
+use crate::sequence::{Fault, Line};
 
 /// Request timeouts: the default, and for requests that process the whole database.
 const LIMIT: Duration = Duration::from_secs(3);

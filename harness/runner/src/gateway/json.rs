@@ -15,7 +15,7 @@ use serde_json::Value;
 const CAMEL_CASE_ONLY: [&str; 3] = ["hashed_password", "is_learner", "perm_type"];
 
 /// Splits a body into the JSON objects that it consists of.
-pub(super) struct JsonSplitter {
+pub(crate) struct JsonSplitter {
     /// The current object so far. It stops growing once it exceeds the limit.
     object: Vec<u8>,
     bytes_max: usize,
@@ -27,7 +27,7 @@ pub(super) struct JsonSplitter {
 }
 
 impl JsonSplitter {
-    pub(super) fn new(bytes_max: usize) -> Self {
+    pub(crate) fn new(bytes_max: usize) -> Self {
         Self {
             object: Vec::new(),
             bytes_max,
@@ -39,7 +39,7 @@ impl JsonSplitter {
     }
 
     /// Consumes the next bytes and returns the objects that are now complete: `None` for an invalid or oversized one.
-    pub(super) fn read(&mut self, bytes: &[u8]) -> Vec<Option<Value>> {
+    pub(crate) fn read(&mut self, bytes: &[u8]) -> Vec<Option<Value>> {
         let mut objects = Vec::new();
         let mut start = 0;
         for (index, byte) in bytes.iter().enumerate() {
@@ -81,7 +81,7 @@ impl JsonSplitter {
 }
 
 /// Whether an error message comes from the gateway's decoder, so that the request never reached etcd's server.
-pub(super) fn is_decoding_error(message: &str) -> bool {
+pub(crate) fn is_decoding_error(message: &str) -> bool {
     let prefixes = [
         "proto:",
         "json:",

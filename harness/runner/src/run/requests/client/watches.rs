@@ -14,7 +14,7 @@ use tokio_stream::{Stream, StreamExt as _};
 use tonic::Status;
 
 use super::{Client, HistoryState, QUIET, SessionState, lock};
-use crate::requests::sequence::Line;
+use crate::sequence::Line;
 
 /// The capacity of a watch stream's queue of outgoing messages.
 const FURTHER_MAX: usize = 16;

@@ -9,9 +9,9 @@ use client::rpc::recorded;
 
 use super::client::lock;
 use super::expiry::{self, NO_EXPIRY_WITHIN};
-use super::sequence::{Line, Setup};
-use super::state;
 use super::workload::LiveSession;
+use crate::judging::state;
+use crate::sequence::{Line, Setup};
 use crate::workload::member_state::{MemberState, Part, StateReader};
 
 const STATE_TRIES: u32 = 3;

@@ -33,10 +33,10 @@ use self::callers::Sender;
 use self::gateway::GatewayRequest;
 use self::reply::{RawResponse, Reply, definite, is_broken, is_served, is_unknown};
 pub(crate) use self::status::SessionStatus;
-use crate::requests::CheckMode;
-use crate::requests::sequence::{Line, Placeholders, Sequence};
-use crate::requests::support::{Support, has_gateway};
-use crate::requests::twin::{Responses, TwinResponse};
+use crate::judging::twin::{Responses, TwinResponse};
+use crate::run::requests::CheckMode;
+use crate::run::requests::support::{Support, has_gateway};
+use crate::sequence::{Line, Placeholders, Sequence};
 
 /// How long a stream must be silent to count as drained.
 pub(crate) const QUIET: Duration = Duration::from_millis(30);

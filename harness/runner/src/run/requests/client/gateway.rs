@@ -9,8 +9,8 @@ use serde_json::Value;
 use tonic::{Code, Status};
 
 use super::Reply;
-use crate::tap::gateway::json::to_protobuf;
-use crate::tap::gateway::{grpc_error, path_of};
+use crate::gateway::json::to_protobuf;
+use crate::gateway::{grpc_error, path_of};
 
 pub(super) struct GatewayRequest<'a> {
     pub(super) http: HttpClient,

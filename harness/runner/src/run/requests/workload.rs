@@ -10,13 +10,13 @@ use futures_util::future::{LocalBoxFuture, join_all};
 use scenarios::plan::Plan;
 
 use super::client::{Client, HistoryState, POLL, QUIET, SessionState, Tally, lock};
-use super::sequence::{Line, REQUESTS, Sequence};
 use super::support::Support;
-use super::twin::Responses;
 use crate::judging::runs_second_store;
+use crate::judging::twin::Responses;
 use crate::nemesis::{self, ClientControl, Nemesis};
 use crate::run::progress::Progress;
 use crate::run::{LiveRun, TrafficEnd, Workload, conduct, unless_store_fails};
+use crate::sequence::{Line, REQUESTS, Sequence};
 use crate::workload::admin::Admin;
 use crate::workload::traffic::Gate;
 

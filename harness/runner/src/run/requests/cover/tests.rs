@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::*;
 use crate::cluster::tls::MEMBER_NAME;
-use crate::requests::sequence::Line;
+use crate::sequence::Line;
 
 fn cover(spec: &str, version: &str, seed: u64) -> Cover {
     let scenario = scenarios::find("requests-alone").unwrap();
