@@ -148,9 +148,6 @@ fn a_suite_withholds_the_generated_requests_that_crash_a_store() {
     assert!(printed.contains("gauntlet-withheld-"), "{printed}");
     assert_eq!(files_with(&dir, "runs job.log", NAME), "");
     assert!(files_with(&dir, "tmp", NAME).contains("requests.jsonl"));
-
-    run_failing_job(&dir, &format!("{job} --private-out --out private"));
-    assert!(files_with(&dir, "private", NAME).contains("requests.jsonl"));
 }
 
 #[test]

@@ -183,7 +183,8 @@ impl pb::maintenance_server::Maintenance for MaintenanceService {
         &self,
         request: Request<pb::MoveLeaderRequest>,
     ) -> Result<Response<pb::MoveLeaderResponse>, Status> {
-        admit(&self.0, &request, false)?;
+        let caller = admit(&self.0, &request, false)?;
+        self.0.admin(&caller).await.map_err(Error::untranslated)?;
         self.0.move_leader(request.get_ref().target_id).await?;
         Ok(Response::new(pb::MoveLeaderResponse::default()))
     }
