@@ -211,7 +211,7 @@ fn modules_use_only_lower_layers() {
         (
             RUNNER,
             "crate::",
-            "system log_lines gateway sequence dialect judging cluster subject workload survey sealer nemesis crash run tap campaign",
+            "system log_lines gateway sequence member_state dialect judging cluster subject workload survey sealer nemesis crash run tap campaign",
         ),
         (
             NEMESIS,

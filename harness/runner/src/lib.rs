@@ -4,7 +4,7 @@
 //!
 //! * [`system`] is the terminal, signals and output files, and `log_lines` the format of members' logs;
 //! * `gateway` is the format of the JSON gateway, and [`sequence`] that of generated requests;
-//! * [`dialect`] prepares the records of a store that differs from etcd;
+//! * [`member_state`] is what a member serves, and [`dialect`] prepares the records of a store that differs from etcd;
 //! * [`judging`] checks a run directory and writes its report, without a cluster;
 //! * [`cluster`] starts and stops members, and [`subject`] finds the store that they run;
 //! * [`workload`] sends requests, and [`survey`] records values for exact comparison;
@@ -40,6 +40,7 @@ pub mod dialect;
 mod gateway;
 pub mod judging;
 pub mod log_lines;
+pub mod member_state;
 pub mod nemesis;
 pub mod run;
 pub mod sealer;

@@ -438,3 +438,26 @@ fn sweep_runs_maintenance_while_a_function_is_held() {
     let hunt = "hunt --store etcd@3.5.1 --by places --for 3m --jobs 1";
     hunt_until(&gauntlet, hunt, |find| find["known"] == "etcd PR 13541");
 }
+
+#[test]
+fn a_replay_does_not_pass_on_requests_that_the_store_cannot_take() {
+    let gauntlet = Gauntlet::new();
+    let replay = |setup: Value, line: Value| {
+        write(&gauntlet, "requests.jsonl", &[setup, line]);
+        call(&gauntlet, "hunt --replay requests.jsonl --store embedded")
+    };
+    let put = json!({"key": "YQ==", "value": "Yw=="});
+    let (code, printed) = replay(
+        json!({"members": 1, "clients": 1}),
+        json!({"call": "KV/Put", "gateway": {}, "request": put}),
+    );
+    assert_eq!(code, 4, "{printed}");
+    assert!(!printed.contains('✓'), "{printed}");
+
+    let (code, printed) = replay(
+        json!({"members": 1, "clients": 1, "certificates": true}),
+        json!({"call": "KV/Put", "certificate": "alice", "request": put}),
+    );
+    assert_eq!(code, 64, "{printed}");
+    assert!(printed.contains("certificate-users"), "{printed}");
+}

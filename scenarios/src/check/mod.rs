@@ -266,7 +266,7 @@ fn traffic(plan: &Plan) -> Vec<String> {
         || plan.auth.is_some();
     flaw(
         traffic.requests.is_some() && has_other_work,
-        "generated requests bring their own client, data, users and faults; remove requests, or the clients, watchers, preload, steps and [auth]",
+        "generated requests bring their own client, data, users and faults; remove requests, or the profile, clients, watchers, preload, steps and [auth]",
     );
     flaw(traffic.request_timeout_ms == 0, "the request timeout is 0");
     let known = all_members(plan);

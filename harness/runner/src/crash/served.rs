@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 
 use super::queries::{self, Query};
 use super::restart::{LIMIT, problem};
-use crate::workload::member_state::{MemberState, Part, StateReader, all_keys};
+use crate::member_state::{MemberState, Part, StateReader, all_keys};
 
 /// The keys that are compared one by one. etcd's hash covers the others.
 const KEYS_MAX: usize = 100;

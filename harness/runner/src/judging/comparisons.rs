@@ -10,7 +10,7 @@ use super::{expiry, read_optional_json};
 use crate::judging::state;
 use crate::judging::twin::TwinRecord;
 use crate::system::usage::usage;
-use crate::workload::member_state::{Difference, MemberState};
+use crate::member_state::{Difference, MemberState};
 
 /// Violations that the checker does not derive.
 pub(super) type Evidence = Vec<(Guarantee, Finding)>;
@@ -108,7 +108,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::workload::member_state::Part;
+    use crate::member_state::Part;
 
     fn served(member: &str, role: &str) -> ServedState {
         let mut state = MemberState::default();

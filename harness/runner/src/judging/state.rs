@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::judging::expiry::depends_on_keys;
 use crate::sequence::{Line, all_keys};
-use crate::workload::member_state::{Difference, MemberState, Part};
+use crate::member_state::{Difference, MemberState, Part};
 
 /// The placeholder that is compared instead of a response if a member rejects a state query.
 pub(crate) const REFUSED: &str = "refused";
@@ -149,7 +149,7 @@ pub(crate) fn differences(
 
 #[cfg(test)]
 mod tests {
-    use crate::workload::member_state::differing_fields;
+    use crate::member_state::differing_fields;
 
     use super::*;
 

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::judging::expiry::SHORT_TTL;
-use crate::workload::member_state::differing_fields;
+use crate::member_state::differing_fields;
 
 use crate::judging::state;
 use crate::sequence::{Fault, Line, Sequence, Setup, Twin};

@@ -6,7 +6,6 @@ pub(crate) mod comparison;
 pub(crate) mod content;
 pub(crate) mod free_space;
 pub(crate) mod hangs;
-pub mod member_state;
 pub(crate) mod misconfiguration;
 mod pages;
 pub(crate) mod preload;

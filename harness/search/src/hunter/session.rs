@@ -18,8 +18,10 @@ use runner::run::{
 };
 use runner::subject;
 use runner::subject::Subject;
+use runner::system::usage::usage;
 use runner::workload::admin::Admin;
 use scenarios::plan::{Plan, PlanOrigin, Planted, StoreKind};
+use scenarios::stores::Feature;
 use scenarios::{Overrides, Scenario};
 
 use crate::hunter::find::{REQUESTS, Reproducer};
@@ -127,7 +129,7 @@ impl Session {
             Outcome::of(plan)
         };
         if let Reproducer::Requests(sent) = &self.by {
-            self.outcome.ops = sent.lines.len() as u64;
+            self.outcome.ops = sent.lines.len().saturating_sub(self.end.skipped) as u64;
         }
         self.outcome.dir = Some(dir);
         self.update_verdict();
@@ -416,6 +418,14 @@ impl HuntRunner {
         };
         plan.cluster.flags.clone_from(&sequence.setup.flags);
         if sequence.setup.certificates {
+            if self
+                .support(&sequence.setup)
+                .lacks(Feature::CertificateUsers)
+            {
+                return Err(usage(
+                    "these requests need certificate-users, which the store lacks; name another with --store",
+                ));
+            }
             plan.cluster.tls = true;
             plan.cluster
                 .flags

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use client::calls::{Call, GrpcService};
 use runner::subject::Subject;
-use runner::workload::member_state::differing_fields;
+use runner::member_state::differing_fields;
 use scenarios::bugs;
 use serde_json::{Value, json};
 

@@ -39,6 +39,10 @@ pub(super) fn main(args: &Args, file: &Path) -> anyhow::Result<Conclusion> {
             &report.to_string_lossy(),
             "",
         )),
+        _ if outcome.ops == 0 => print(
+            '?',
+            "No request was sent: the file has none that the store takes.",
+        ),
         (Some(Verdict::Holds), Some(reason)) => print(
             '✓',
             &format!("These requests reproduced only intended behaviour: {reason}."),

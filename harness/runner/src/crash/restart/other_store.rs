@@ -15,7 +15,7 @@ use crate::cluster::LoneMember;
 use crate::crash::history::Expectations;
 use crate::crash::promises::Promised;
 use crate::crash::served::{Served, log_in};
-use crate::workload::member_state::all_keys;
+use crate::member_state::all_keys;
 
 /// A member waits for its peers if it has listened for this time, is idle, and then does not serve for as long again.
 const WITHOUT_PEERS_LIMIT: Duration = Duration::from_millis(200);

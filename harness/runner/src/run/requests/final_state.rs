@@ -12,7 +12,7 @@ use super::expiry::{self, NO_EXPIRY_WITHIN};
 use super::workload::LiveSession;
 use crate::judging::state;
 use crate::sequence::{Line, Setup};
-use crate::workload::member_state::{MemberState, Part, StateReader};
+use crate::member_state::{MemberState, Part, StateReader};
 
 const STATE_TRIES: u32 = 3;
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use checker::history::{ObservationRecord, Stall, StallCause, StalledRequest};
@@ -45,6 +46,8 @@ pub enum CheckMode {
 pub struct SessionEnd {
     /// The lines that were sent, in sending order.
     pub sent: Vec<Line>,
+    /// The number of those that were skipped, because the store or the cluster's state rules them out.
+    pub skipped: usize,
     /// The indexes of the requests that the store accepted or rejected.
     pub(super) served: BTreeSet<usize>,
     pub(super) steps: nemesis::Tally,
@@ -88,6 +91,7 @@ pub fn send_sequence<'a>(
         let responses = shared.responses.iter();
         Ok(SessionEnd {
             sent: sent.lines,
+            skipped: shared.skipped.load(Ordering::Relaxed),
             served: std::mem::take(&mut lock(&shared.served)),
             tally: std::mem::take(&mut lock(&shared.tally)),
             responses: responses

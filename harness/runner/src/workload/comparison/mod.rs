@@ -22,7 +22,7 @@ use scenarios::stores::Feature;
 use tokio::time::sleep;
 
 use crate::workload::admin::{Admin, Delivery, Sender, ready_read};
-use crate::workload::member_state::Part;
+use crate::member_state::Part;
 
 /// The timeout of a request, and of the wait for lagging members, unless a step has asked for the comparison.
 const SHORT_LIMIT: Duration = Duration::from_secs(2);

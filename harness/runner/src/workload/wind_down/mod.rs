@@ -24,7 +24,7 @@ pub use self::liveness::ask_liveness;
 pub(crate) use self::repair::ALTERED_LIMIT;
 use crate::workload::admin::Admin;
 use crate::workload::content::reads_around_preload;
-use crate::workload::member_state::Part;
+use crate::member_state::Part;
 use crate::workload::setup::{account, content_reads};
 
 /// Time after healing within which every voter must serve and every member must catch up, unless the data is large.

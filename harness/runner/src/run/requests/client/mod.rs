@@ -73,6 +73,8 @@ pub(crate) struct SessionState {
     next_step: AtomicUsize,
     /// The indexes of the sequence's lines that were sent, in sending order.
     pub(crate) sent: Mutex<Vec<usize>>,
+    /// The number of those that were skipped, because the store or the cluster's state rules them out.
+    pub(crate) skipped: AtomicUsize,
     /// The indexes of the requests that the store accepted or rejected.
     pub(crate) served: Mutex<BTreeSet<usize>>,
     /// The responses, if they are to be compared with those of a second run of the sequence.
@@ -108,6 +110,7 @@ impl SessionState {
             complete: watch::Sender::new(HistoryState::Complete),
             next_step: AtomicUsize::new(plan.first_unplanned_step() + 1),
             sent: Mutex::default(),
+            skipped: AtomicUsize::new(0),
             served: Mutex::default(),
             responses: (mode == CheckMode::Responses).then(Mutex::default),
             passwords: Mutex::default(),
@@ -211,6 +214,7 @@ impl Client {
         {
             lock(&self.shared.sent).push(*number);
             if self.is_unchecked(line) {
+                self.shared.skipped.fetch_add(1, Ordering::Relaxed);
                 // Both runs of a twin skip it, so that their later responses are still compared.
                 if let Some(responses) = &self.shared.responses {
                     lock(responses).insert(*number, TwinResponse::Rejected("invalid".into()));
@@ -218,8 +222,12 @@ impl Client {
                 continue;
             }
             let response = self.send(line).await?;
-            if response.as_ref().is_some_and(is_served) {
-                lock(&self.shared.served).insert(*number);
+            match &response {
+                None => _ = self.shared.skipped.fetch_add(1, Ordering::Relaxed),
+                Some(response) if is_served(response) => {
+                    lock(&self.shared.served).insert(*number);
+                }
+                Some(_) => {}
             }
             if let (Some(responses), Some(response)) = (&self.shared.responses, response) {
                 // A restart invalidates auth tokens by design, so both twins must log in again at the same points.

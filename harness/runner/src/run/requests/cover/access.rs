@@ -8,7 +8,7 @@ use serde_json::json;
 use super::CaseKind;
 use super::builder::{Builder, optional_headers};
 use super::fields::usual_request;
-use super::fixtures::{FIRST_KEY, Fixture, add_user, grant_role, put};
+use super::fixtures::{FIRST_KEY, Fixture, add_user, delete, get, grant_role, put};
 use crate::cluster::tls::MEMBER_NAME;
 use crate::sequence::{CERTIFICATES, Line};
 
@@ -53,7 +53,7 @@ pub(super) fn add(builder: &mut Builder<'_>) {
         if !is_of_accounts {
             builder.add(&fixture.create);
         }
-        for line in ways_to_send(call) {
+        for line in requests_to(call).iter().flat_map(ways_to_send) {
             // A cluster without certificates has no such cases.
             if line.certificate.is_none() || builder.setup.certificates {
                 let undo = (call == Call::AuthDisable).then(enable);
@@ -69,11 +69,16 @@ pub(super) fn add(builder: &mut Builder<'_>) {
     builder.add(&accounts.remove);
 }
 
-fn ways_to_send(call: Call) -> Vec<Line> {
-    let mut usual = Line::new(call, usual_request(call));
-    if call == Call::Txn {
-        usual = put(FIRST_KEY).in_txn();
+/// One request or, since each operation of a transaction is authorised on its own, each operation at two depths.
+fn requests_to(call: Call) -> Vec<Line> {
+    if call != Call::Txn {
+        return vec![Line::new(call, usual_request(call))];
     }
+    let flat = [put, get, delete].map(|operation| operation(FIRST_KEY).in_txn());
+    [flat.clone(), flat.map(Line::in_txn)].concat()
+}
+
+fn ways_to_send(usual: &Line) -> Vec<Line> {
     let mut gateways = vec![None];
     if usual.can_use_gateway() {
         gateways.extend([Some(BTreeMap::new()), Some(optional_headers())]);
