@@ -9,8 +9,8 @@ use client::calls::Call;
 use super::{expiry, read_optional_json};
 use crate::judging::state;
 use crate::judging::twin::TwinRecord;
-use crate::system::usage::usage;
 use crate::member_state::{Difference, MemberState};
+use crate::system::usage::usage;
 
 /// Violations that the checker does not derive.
 pub(super) type Evidence = Vec<(Guarantee, Finding)>;

@@ -7,8 +7,8 @@ use client::calls::Call;
 use serde_json::{Value, json};
 
 use crate::judging::expiry::depends_on_keys;
-use crate::sequence::{Line, all_keys};
 use crate::member_state::{Difference, MemberState, Part};
+use crate::sequence::{Line, all_keys};
 
 /// The placeholder that is compared instead of a response if a member rejects a state query.
 pub(crate) const REFUSED: &str = "refused";

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use client::calls::{Call, GrpcService};
-use runner::subject::Subject;
 use runner::member_state::differing_fields;
+use runner::subject::Subject;
 use scenarios::bugs;
 use serde_json::{Value, json};
 

@@ -11,8 +11,8 @@ use super::client::lock;
 use super::expiry::{self, NO_EXPIRY_WITHIN};
 use super::workload::LiveSession;
 use crate::judging::state;
-use crate::sequence::{Line, Setup};
 use crate::member_state::{MemberState, Part, StateReader};
+use crate::sequence::{Line, Setup};
 
 const STATE_TRIES: u32 = 3;
 

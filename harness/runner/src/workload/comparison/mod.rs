@@ -21,8 +21,8 @@ use scenarios::plan::StoreKind;
 use scenarios::stores::Feature;
 use tokio::time::sleep;
 
-use crate::workload::admin::{Admin, Delivery, Sender, ready_read};
 use crate::member_state::Part;
+use crate::workload::admin::{Admin, Delivery, Sender, ready_read};
 
 /// The timeout of a request, and of the wait for lagging members, unless a step has asked for the comparison.
 const SHORT_LIMIT: Duration = Duration::from_secs(2);

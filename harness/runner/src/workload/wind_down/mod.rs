@@ -22,9 +22,9 @@ use scenarios::stores::{Feature, lacks};
 pub(crate) use self::boundary::read_boundary;
 pub use self::liveness::ask_liveness;
 pub(crate) use self::repair::ALTERED_LIMIT;
+use crate::member_state::Part;
 use crate::workload::admin::Admin;
 use crate::workload::content::reads_around_preload;
-use crate::member_state::Part;
 use crate::workload::setup::{account, content_reads};
 
 /// Time after healing within which every voter must serve and every member must catch up, unless the data is large.
