@@ -81,11 +81,10 @@ impl PreparedRun {
     pub(super) fn execute_privately(mut self, private: &PrivateDirs) -> anyhow::Result<Outcome> {
         let out = std::mem::replace(&mut self.options.out, private.scratch().to_owned());
         let mut outcome = self.execute(&Progress::new("", true), Reporting::UnlessPassed)?;
-        let Some(dir) = outcome
-            .dir
-            .clone()
-            .filter(|_| outcome.exit() != Exit::Holds)
-        else {
+        if outcome.exit() == Exit::Holds {
+            return Ok(outcome);
+        }
+        let Some(dir) = outcome.dir.clone() else {
             return Ok(outcome);
         };
         // Some known bugs are undisclosed.

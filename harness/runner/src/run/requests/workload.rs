@@ -29,7 +29,7 @@ const ENDS_AGAIN_LIMIT: Duration = Duration::from_secs(1);
 const CATCH_UP: Duration = Duration::from_millis(400);
 const RECENT_LINES: usize = 5;
 
-/// What a run records besides the history.
+/// The records that a run adds to its history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckMode {
     /// Nothing.

@@ -221,15 +221,14 @@ impl Client {
                 }
                 continue;
             }
-            let response = self.send(line).await?;
-            match &response {
-                None => _ = self.shared.skipped.fetch_add(1, Ordering::Relaxed),
-                Some(response) if is_served(response) => {
-                    lock(&self.shared.served).insert(*number);
-                }
-                Some(_) => {}
+            let Some(response) = self.send(line).await? else {
+                self.shared.skipped.fetch_add(1, Ordering::Relaxed);
+                continue;
+            };
+            if is_served(&response) {
+                lock(&self.shared.served).insert(*number);
             }
-            if let (Some(responses), Some(response)) = (&self.shared.responses, response) {
+            if let Some(responses) = &self.shared.responses {
                 // A restart invalidates auth tokens by design, so both twins must log in again at the same points.
                 if response.is_ok() && line.is_to(GrpcService::Auth) {
                     for caller in self.sessions.values_mut() {

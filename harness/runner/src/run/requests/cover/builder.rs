@@ -131,8 +131,9 @@ impl<'a> Builder<'a> {
     /// Sends some requests through the gateway, with a random choice of headers.
     pub(super) fn vary(&mut self, mut line: Line) -> Line {
         if self.stream.chance(GATEWAY_SHARE) && self.has_gateway && line.can_use_gateway() {
-            let chosen = optional_headers().into_iter();
-            line.gateway = Some(chosen.filter(|_| self.stream.chance(0.5)).collect());
+            let mut headers = optional_headers();
+            headers.retain(|_, _| self.stream.chance(0.5));
+            line.gateway = Some(headers);
         }
         line
     }
